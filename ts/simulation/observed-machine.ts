@@ -1,5 +1,5 @@
 import { assertBytes, type Bytes } from '../base/bytes.js';
-import { type StateMachine, snapshotChecked } from '../state-machine/state-machine.js';
+import { isArrayOfStrings, type StateMachine, snapshotChecked } from '../state-machine/state-machine.js';
 import type { Oracle, TrackedMachine } from './oracle.js';
 import type { World } from './world.js';
 
@@ -34,8 +34,8 @@ export class ObservedMachine implements StateMachine {
   /**
    * Returns the ids that the test workload gave the commands, so that each caller can check that it got its own result.
    */
-  apply(commands: readonly Uint8Array[]): number[] {
-    return this.#oracle.apply(this.tracked, commands);
+  apply(commands: readonly Uint8Array[], firstPosition: number): number[] {
+    return this.#oracle.apply(this.tracked, commands, firstPosition);
   }
 
   /**
@@ -47,10 +47,12 @@ export class ObservedMachine implements StateMachine {
     return this.tracked.appliedCount;
   }
 
-  snapshot(): AsyncIterable<Bytes> {
+  snapshot(): string[] | AsyncIterable<Bytes> {
+    const { machine, appliedCount } = this.tracked;
     this.counts.snapshots += 1;
     try {
-      return this.#delayedPieces(this.tracked.appliedCount, snapshotChecked(this.tracked.machine));
+      const pieces = snapshotChecked(machine);
+      return isArrayOfStrings(pieces) ? [String(appliedCount), ...pieces] : this.#delayedPieces(appliedCount, pieces);
     } catch (cause) {
       this.#oracle.failWithException(/* check */ 'snapshot', /* methodName */ 'snapshot', cause);
     }

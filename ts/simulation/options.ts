@@ -47,12 +47,12 @@ export interface SimulationOptions<M extends StateMachine = StateMachine> {
    */
   query?(random: SeededRandom): Parameters<M['query']>[0];
   /**
-   * Checks the state after every batch of applied commands, and after every restore from a snapshot. It must be
+   * Checks the state after every call of `apply`, and after every restore from a snapshot. It must be
    * synchronous, and must throw or return false if the state is invalid.
    */
   invariant?(machine: M): unknown;
   /**
-   * Returns the data that must be equal on all nodes, which is compared after every batch. Return plain data,
+   * Returns the data that must be equal on all nodes, which is compared at the same times. Return plain data,
    * because `#private` fields are not compared. Default: only the snapshot bytes are compared, at the end of the run.
    */
   state?(machine: M): unknown;

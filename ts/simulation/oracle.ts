@@ -23,22 +23,22 @@ export interface TrackedMachine {
   isRestored: boolean;
 }
 
-/** The comma-separated command ids and the formatted results of one batch on the reference machine. */
-interface BatchOutcome {
-  readonly ids: string;
-  readonly results: readonly string[];
+/** A command with its formatted result on the reference machine. */
+interface AppliedCommand {
+  readonly id: number;
+  readonly bytes: Uint8Array;
+  readonly result: string;
 }
 
 /**
- * Checks every replica against a reference instance of the state machine. The reference applies each batch when the
- * first replica does, and is never restored from a snapshot.
+ * Checks every replica against a reference instance of the state machine. The reference applies each command alone, when
+ * the first replica does, and is never restored from a snapshot.
  */
 export class Oracle {
   readonly #world: World;
   readonly #settings: SimulationSettings;
   readonly #reference: TrackedMachine;
-  /** Keyed by the number of commands applied before the batch. */
-  readonly #batchOutcomes = new Map<number, BatchOutcome>();
+  readonly #history: AppliedCommand[] = [];
   /** The reference's formatted state, abbreviated, keyed by the number of applied commands. */
   readonly #states = new Map<number, string>();
   readonly #commandOutcomes = new Map<number, 'applied' | 'refused'>();
@@ -72,34 +72,35 @@ export class Oracle {
     this.#commandOutcomes.set(id, outcome);
   }
 
-  /**
-   * Applies a batch of id-prefixed commands to one machine, and compares the results with the reference. Returns the
-   * ids.
-   */
-  apply(tracked: TrackedMachine, batch: readonly Uint8Array[]): number[] {
+  /** Applies id-prefixed commands to one machine, and compares the results with the reference. Returns the ids. */
+  apply(tracked: TrackedMachine, batch: readonly Uint8Array[], firstPosition: number): number[] {
+    const { name, appliedCount } = tracked;
     const ids = batch.map((command) => Buffer.from(command).readUInt32LE());
-    const commands = batch.map((command) => command.subarray(COMMAND_ID_BYTES));
-    // This replica is the first to apply the batch.
-    if (tracked.appliedCount === this.appliedCount) {
-      for (const id of ids) this.recordOutcome(id, 'applied');
-      this.#batchOutcomes.set(tracked.appliedCount, {
-        ids: ids.join(),
-        results: this.#applyTo(this.#reference, commands),
-      });
-      this.checkState(this.#reference);
-    }
-    const expected = this.#batchOutcomes.get(tracked.appliedCount);
-    if (expected?.ids !== ids.join())
+    for (const command of batch.slice(this.appliedCount - appliedCount)) this.#applyToReference(command);
+    const expected = this.#history.slice(appliedCount, appliedCount + batch.length);
+    if (firstPosition !== appliedCount + 1 || ids.some((id, i) => id !== expected[i]?.id))
       this.#world.fail(
         'consistency',
-        `${tracked.name} received commands ${ids}, but other nodes received ${expected?.ids}`,
+        `${name} received commands ${ids} at position ${firstPosition}, unlike other nodes`,
       );
-    for (const [i, result] of this.#applyTo(tracked, commands).entries()) {
-      if (result !== expected.results[i])
-        this.#failMismatch(tracked, `result for ${previewBytes(commands[i])}`, result, expected.results[i]);
+    const results = this.#applyTo(
+      tracked,
+      batch.map((command) => command.subarray(COMMAND_ID_BYTES)),
+    );
+    for (const [i, { bytes, result }] of expected.entries()) {
+      if (results[i] !== result)
+        this.#failMismatch(tracked, `result for ${previewBytes(bytes)}`, results[i] ?? '', result);
     }
     this.checkState(tracked);
     return ids;
+  }
+
+  #applyToReference(command: Uint8Array): void {
+    const [id, bytes] = [Buffer.from(command).readUInt32LE(), command.slice(COMMAND_ID_BYTES)];
+    this.recordOutcome(id, 'applied');
+    const [result = ''] = this.#applyTo(this.#reference, [bytes]);
+    this.#history.push({ id, bytes, result });
+    this.checkState(this.#reference);
   }
 
   /**
@@ -191,10 +192,11 @@ export class Oracle {
   }
 
   #applyTo(tracked: TrackedMachine, commands: readonly Uint8Array[]): string[] {
+    const firstPosition = tracked.appliedCount + 1;
     tracked.appliedCount += commands.length;
     const call = `apply([${commands.map(previewBytes).join(', ')}])`;
     const padded = commands.map((command) => copyWithPadding(tracked.name, command));
-    return this.#callOrFail(tracked, call, () => applyChecked(tracked.machine, padded)).map(formatValue);
+    return this.#callOrFail(tracked, call, () => applyChecked(tracked.machine, padded, firstPosition)).map(formatValue);
   }
 
   #callOrFail<T>({ isRestored }: TrackedMachine, call: string, run: () => T): T {
@@ -213,7 +215,7 @@ export class Oracle {
   ): never {
     const hint = isRestored
       ? 'It was restored from a snapshot. Does snapshot write the whole state, and does restore discard the old state?'
-      : 'Does apply use a clock, randomness or anything outside its state? Does query or snapshot modify the state?';
+      : 'Does apply use a clock, randomness, the boundaries of its calls or anything else outside its state? Does query or snapshot modify the state?';
     const comparison = `  found:    ${abbreviate(actual)}\n  expected: ${abbreviate(expected)}`;
     const message = `after ${appliedCount} commands, ${name} has a different ${label}\n${comparison}\n  ${hint}`;
     this.#world.fail(isRestored ? 'snapshot' : 'determinism', message);

@@ -1,13 +1,16 @@
 import { randomUUID } from 'node:crypto';
+import { sleep } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { KiB, MiB } from '../base/limits.js';
 import { KvNode, type KvNodeOptions } from '../kv/kv-node.js';
+import type { ApplyPacer } from '../state-machine/apply-pacer.js';
 import { StateMachineRuntime } from '../state-machine/runtime.js';
 import { CHUNKS_IN_FLIGHT_MAX } from '../state-machine/snapshotter.js';
 import { deleteMemoryDisk, openStorage, type Storage, type StorageOptions } from '../storage/index.js';
 import type { MemoryNetwork } from '../transport/memory-network.js';
 import { ObservedMachine } from './observed-machine.js';
 import type { Oracle, TrackedMachine } from './oracle.js';
+import type { Prng } from './prng.js';
 import { StorageDriver } from './storage-driver.js';
 import { ProcessClock } from './virtual-clock.js';
 import { COMMANDS_IN_FLIGHT_MAX, type Workload } from './workload.js';
@@ -84,7 +87,7 @@ export class SimulatedNode {
     this.machineCounts.push(stateMachine.counts);
     const runtime = new StateMachineRuntime(node, {
       // In production, `keepAliveClock` is for timers that keep the process from exiting. That does not matter here.
-      ...{ stateMachine, clock, keepAliveClock: clock, random },
+      ...{ stateMachine, clock, keepAliveClock: clock, random, pacer: randomPacer(world.prng, clock) },
       ...{ timeoutMs: TIMEOUT_MS, snapshotAfterBytes: 2 * KiB, chunkBytes: SNAPSHOT_CHUNK_BYTES },
       onFailed: (error) => world.spawn(this.#onFailed(error, clock)),
       onSnapshotFailed: () => undefined, // `ObservedMachine` reports the failures that the application causes
@@ -153,6 +156,14 @@ export class SimulatedNode {
     const isRestore = EraftError.is(cause) && cause.code === 'ERAFT_CANNOT_APPLY';
     this.#world.fail(isRestore ? 'snapshot' : 'liveness', `node ${this.id}: ${message}`, cause);
   }
+}
+
+/** Varies the commands of each call, and yields for long enough that queries, snapshots and faults fall into a batch. */
+function randomPacer(prng: Prng, clock: ProcessClock): ApplyPacer {
+  return {
+    nextCallSize: () => 1 + prng.below(3),
+    afterCall: () => (prng.chance(0.2) ? sleep(clock, prng.between(0, 5)) : undefined),
+  };
 }
 
 /**

@@ -4,14 +4,17 @@ import type { Clock } from '../base/clock.js';
 import { EraftError, errorMessage } from '../base/errors.js';
 import { DEBUG_ASSERTIONS, invariant } from '../base/invariant.js';
 import { queueMicrotask } from '../base/timers.js';
+import type { ApplyPacer } from './apply-pacer.js';
 import { decodeBatch, type JournalBatch } from './batch.js';
 import { type JournalPoint, type JournalSnapshot, type JournalStore, NO_SNAPSHOT } from './journal-store.js';
 import { unpackPieces } from './snapshot-framing.js';
-import { applyChecked, type StateMachine, snapshotChecked } from './state-machine.js';
+import { applyChecked, isArrayOfStrings, type StateMachine, snapshotChecked } from './state-machine.js';
 
 /** The approximate storage overhead per batch. */
 const BATCH_OVERHEAD_BYTES = 64;
 const RETRY_MS = 20;
+
+type SnapshotConsumer<T> = (pieces: Iterable<Bytes> | AsyncIterable<Bytes>, point: JournalPoint) => Promise<T>;
 
 interface ApplierEvents {
   /** Emitted after a batch was applied, with one result per command. */
@@ -24,21 +27,27 @@ interface ApplierEvents {
 }
 
 // SAFETY: the state of the application's state machine.
-// Claim:   whenever the state is queried or snapshotted, it is the result of applying batches 1 to `position` once
-//          each.
+// Claim:   a snapshot has the result of applying batches 1 to `position` once each. A query may also see the first
+//          commands of the next batch, which is committed.
 // Why:     the store holds only committed batches, and numbers them without gaps. Only batch `position + 1` is ever
 //          applied. If that batch was deleted, the snapshot is restored instead. The state counts as invalid from the
-//          start of a restore until a restore succeeds, and is never used again after `apply` has thrown.
+//          start of a restore until a restore succeeds, and is never used again after `apply` has thrown. A snapshot
+//          that is requested during a batch begins at its end.
 // Assumes: the newest batch is never deleted, so a gap is always detected (snapshotter.ts).
 // Tested:  test/sim/state-machine/simulation.test.ts; test/unit/state-machine/snapshots.test.ts.
 /** Applies the journal (journal-store.ts) to the application's state machine, which no other class modifies. */
 export class JournalApplier {
   readonly events = new EventEmitter<ApplierEvents>();
+  /** The total time of the calls of `apply`. */
+  applyMs = 0;
   readonly #machine: StateMachine;
   readonly #journalStore: JournalStore;
   readonly #clock: Clock;
-  /** The position of the last applied batch, and the total size of the batches up to it. */
-  #applied: JournalPoint = { position: 0, journalBytes: 0 };
+  readonly #pacer: ApplyPacer;
+  /** The end of the last batch that is completely applied. */
+  #applied: JournalPoint = NO_SNAPSHOT;
+  /** The batch after `#applied`, while it is being applied. */
+  #currentBatch: { onEnd?: () => void } | null = null;
   #isStateValid = false;
   #isStopped = false;
   #isRunning = false;
@@ -47,10 +56,11 @@ export class JournalApplier {
   /** Settles when the snapshot in progress has been read from the state machine. Null if there is none. */
   #activeSnapshot: Promise<unknown> | null = null;
 
-  constructor(machine: StateMachine, journalStore: JournalStore, clock: Clock) {
+  constructor(machine: StateMachine, journalStore: JournalStore, clock: Clock, pacer: ApplyPacer) {
     this.#machine = machine;
     this.#journalStore = journalStore;
     this.#clock = clock;
+    this.#pacer = pacer;
   }
 
   get applied(): JournalPoint {
@@ -75,12 +85,27 @@ export class JournalApplier {
   }
 
   /**
-   * Takes a snapshot at the current `applied` position, and passes its pieces (the byte strings that the state machine
-   * produces) to `consume`. The caller must take only one snapshot at a time, and only while the state is valid.
+   * Takes a snapshot between two batches, and passes its pieces (the byte strings that the state machine produces) to
+   * `consume`. The caller must take only one snapshot at a time.
+   *
+   * @throws ERAFT_UNAVAILABLE during a restore, or after `stop`.
    */
-  async captureSnapshot<T>(consume: (pieces: Iterable<Bytes> | AsyncIterable<Bytes>) => Promise<T>): Promise<T> {
-    invariant(this.#isStateValid && this.#activeSnapshot === null, 'one snapshot is taken at a time, of a valid state');
-    const consumed = consume(snapshotChecked(this.#machine));
+  captureSnapshot<T>(consume: SnapshotConsumer<T>): Promise<T> {
+    return new Promise((resolve) => {
+      const capture = (): void => resolve(this.#captureNow(consume));
+      if (this.#currentBatch === null) capture();
+      else this.#currentBatch.onEnd = capture;
+    });
+  }
+
+  async #captureNow<T>(consume: SnapshotConsumer<T>): Promise<T> {
+    if (!this.hasApplied(0))
+      throw new EraftError('ERAFT_UNAVAILABLE', 'cannot take a snapshot while this node is catching up. Retry later');
+    invariant(this.#currentBatch === null && this.#activeSnapshot === null, 'snapshots begin singly, between batches');
+    const pieces = snapshotChecked(this.#machine);
+    // Strings are immutable, so no later command can change a copy of the array.
+    if (isArrayOfStrings(pieces)) return await consume([...pieces], this.#applied);
+    const consumed = consume(pieces, this.#applied);
     const onSettled = (): void => {
       this.#activeSnapshot = null;
     };
@@ -105,8 +130,8 @@ export class JournalApplier {
 
   async #applyNewBatches(): Promise<void> {
     for await (const page of this.#journalStore.batches(this.#applied.position)) {
-      while (this.#activeSnapshot !== null && this.#machine.concurrentSnapshot !== true) await this.#activeSnapshot;
       for (const { position, batch } of page) {
+        while (this.#activeSnapshot !== null && this.#machine.concurrentSnapshot !== true) await this.#activeSnapshot;
         if (this.#isStopped) return;
         // A gap means that the next batch was deleted after a snapshot. Make `#run` restore that snapshot.
         if (position !== this.#applied.position + 1) {
@@ -114,14 +139,14 @@ export class JournalApplier {
           this.#needsPoll = true;
           return;
         }
-        this.#apply(position, batch);
+        await this.#apply(position, batch);
       }
       this.events.emit('progress');
     }
     this.events.emit('caughtUp');
   }
 
-  #apply(position: number, bytes: Uint8Array): void {
+  async #apply(position: number, bytes: Uint8Array): Promise<void> {
     if (DEBUG_ASSERTIONS) {
       invariant(
         this.#isStateValid && position === this.#applied.position + 1,
@@ -132,19 +157,50 @@ export class JournalApplier {
       invariant(mayApply, 'no batch is applied while a snapshot reads the state');
     }
     const batch = decodeBatch(bytes);
-    this.#applied = { position, journalBytes: this.#applied.journalBytes + bytes.length + BATCH_OVERHEAD_BYTES };
+    this.#currentBatch = {};
     try {
-      this.events.emit('results', batch, applyChecked(this.#machine, batch.commands));
-    } catch (cause) {
-      this.#fail(cannotApplyError(`apply batch ${position}`, cause));
+      const results = await this.#applyCommands(batch.commands);
+      if (this.#isStopped) return;
+      const journalBytes = this.#applied.journalBytes + bytes.length + BATCH_OVERHEAD_BYTES;
+      this.#applied = { position, journalBytes, commandCount: this.#applied.commandCount + results.length };
+      this.events.emit('results', batch, results);
+    } catch (error) {
+      this.#fail(error);
+    } finally {
+      const { onEnd } = this.#currentBatch;
+      this.#currentBatch = null;
+      onEnd?.();
     }
+  }
+
+  /** Returns early if the applier is stopped. */
+  async #applyCommands(commands: readonly Uint8Array[]): Promise<unknown[]> {
+    const results: unknown[] = [];
+    while (results.length < commands.length && !this.#isStopped) {
+      const end = Math.min(results.length + this.#pacer.nextCallSize(), commands.length);
+      const count = end - results.length;
+      const firstPosition = this.#applied.commandCount + results.length + 1;
+      const startedAt = this.#clock.now();
+      try {
+        results.push(...applyChecked(this.#machine, commands.slice(results.length, end), firstPosition));
+      } catch (cause) {
+        throw cannotApplyError(`apply commands ${firstPosition} to ${firstPosition + count - 1}`, cause);
+      }
+      const elapsedMs = this.#clock.now() - startedAt;
+      this.applyMs += elapsedMs;
+      const pause = this.#pacer.afterCall(count, elapsedMs);
+      if (pause === undefined) continue;
+      this.events.emit('progress');
+      await pause;
+    }
+    return results;
   }
 
   async #restore(): Promise<void> {
     await this.#activeSnapshot;
     const snapshot = await this.#journalStore.readCurrentSnapshot('stale');
     if (snapshot.id !== NO_SNAPSHOT.id) await this.#loadSnapshot(snapshot);
-    this.#applied = { position: snapshot.position, journalBytes: snapshot.journalBytes };
+    this.#applied = snapshot;
     this.#isStateValid = true;
     this.events.emit('progress');
   }

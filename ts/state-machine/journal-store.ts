@@ -1,5 +1,6 @@
 // The journal and snapshots of a replicated state machine, stored as keys of its private key-value store. The journal
-// is the sequence of committed command batches, numbered by position. Numbers in keys are big-endian u64.
+// is the sequence of committed command batches, numbered by position. In this directory, a position is that of a batch,
+// except in `firstPosition` and `appliedPosition`, which count commands. Numbers in keys are big-endian u64.
 //
 // ```text
 // j               the journal's last position
@@ -19,6 +20,8 @@ export interface JournalPoint {
   readonly position: number;
   /** The total size of all batches up to this point. */
   readonly journalBytes: number;
+  /** The number of commands in those batches. To the application, this is the position of the last one. */
+  readonly commandCount: number;
 }
 
 /** The metadata of a complete snapshot, including the point in the journal at which it was taken. */
@@ -28,10 +31,10 @@ export interface JournalSnapshot extends JournalPoint {
 }
 
 /** Stands in for a snapshot before the first one is taken. Real snapshots never have id 0. */
-export const NO_SNAPSHOT: JournalSnapshot = { id: 0, position: 0, journalBytes: 0, bytes: 0 };
+export const NO_SNAPSHOT: JournalSnapshot = { id: 0, position: 0, journalBytes: 0, commandCount: 0, bytes: 0 };
 
 /** Options for internal calls, which must not depend on the application's timeout setting. */
-const INTERNAL_CALL = { timeoutMs: 10_000 } as const;
+export const INTERNAL_CALL = { timeoutMs: 10_000 } as const;
 const LOCAL_READ = { ...INTERNAL_CALL, consistency: 'stale' } as const;
 /** The approximate size of one range deletion. It is limited because proposals wait while a deletion scans its keys. */
 const DELETE_BYTES = 4 * MiB;

@@ -9,7 +9,7 @@ import type { JournalStore } from './journal-store.js';
 
 /** The limit on proposals that await a result. Their total size is bounded by the write queue of `JournalStore`. */
 const PROPOSALS_MAX = 131_072;
-/** The limit on commands per batch, and so per call of `apply`, which blocks the event loop. */
+/** The limit on commands per batch, whose callers all wait until the last one is applied. */
 const BATCH_COMMANDS_MAX = 4_096;
 
 /** The options that all commands of a batch share. */

@@ -24,6 +24,7 @@ import type { RecoverOptions } from '../embed/recovery.js';
 import type { StoreEvents } from '../embed/store.js';
 import type { KvNode } from '../kv/kv-node.js';
 import type { NodeRole } from '../kv/status/status.js';
+import { TimedApplyPacer } from './apply-pacer.js';
 import { StateMachineRuntime } from './runtime.js';
 import { assertStateMachine, type ProposeOptions, type QueryOptions, type StateMachine } from './state-machine.js';
 
@@ -99,12 +100,14 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
     const logger = safeLogger(options.logger ?? SILENT_LOGGER);
     this.#node = node;
     this.#timeoutMs = timeoutMs;
+    const clock = systemClock({ keepAlive: false });
     this.#runtime = new StateMachineRuntime(node, {
       stateMachine: options.stateMachine,
       snapshotAfterBytes: options.snapshotAfterBytes ?? SNAPSHOT_AFTER_BYTES,
       chunkBytes: CHUNK_BYTES,
       timeoutMs,
-      clock: systemClock({ keepAlive: false }),
+      clock,
+      pacer: new TimedApplyPacer(clock),
       keepAliveClock: systemClock({ keepAlive: true }),
       random: () => randomInt(RANDOM_RANGE) / RANDOM_RANGE,
       onFailed: (error) => {

@@ -15,6 +15,7 @@ import { LocalTransport } from '../client/local-transport.js';
 import {
   CALL_OPTION_NAMES,
   resolveReadMode,
+  TIMEOUT_MS_MAX,
   validateFlag,
   validateOptionNames,
   validateSignal,
@@ -24,9 +25,10 @@ import type { KvNode } from '../kv/kv-node.js';
 import { COMMAND, type DecodedCommand } from '../proto/command-batch.js';
 import { CONSISTENCY } from '../proto/read-batch.js';
 import { JournalApplier } from './applier.js';
+import type { ApplyPacer } from './apply-pacer.js';
 import { ApplyWaiters } from './apply-waiters.js';
 import { batchMayUseReserve } from './batch.js';
-import { JournalStore } from './journal-store.js';
+import { INTERNAL_CALL, JournalStore } from './journal-store.js';
 import { JournalProposer } from './proposer.js';
 import { Snapshotter, type SnapshotterOptions } from './snapshotter.js';
 import type { ProposeOptions, QueryOptions, StateMachine } from './state-machine.js';
@@ -39,6 +41,7 @@ const COMMANDS_SHARE_OF_RESERVE = 1 / 4;
 
 export interface RuntimeOptions extends SnapshotterOptions {
   readonly stateMachine: StateMachine;
+  readonly pacer: ApplyPacer;
   /** A clock with the same time as `clock`, whose timers keep the process alive. */
   readonly keepAliveClock: Clock;
   /** A random source whose values must differ between processes. */
@@ -79,11 +82,18 @@ export class StateMachineRuntime {
     });
     this.#transport = new LocalTransport(service);
     this.journalStore = new JournalStore({ transport: this.#transport, clock, keepAliveClock, random, timeoutMs });
-    this.#applier = new JournalApplier(stateMachine, this.journalStore, clock);
+    this.#applier = new JournalApplier(stateMachine, this.journalStore, clock, options.pacer);
     this.#waiters = new ApplyWaiters(keepAliveClock, (position) => this.#applier.hasApplied(position));
     const onSent = (settled: Promise<void>): void => void this.#calls.track(settled);
     this.#proposer = new JournalProposer(this.journalStore, this.#waiters, clock, /* proposerId */ random(), onSent);
-    this.#snapshotter = new Snapshotter(this.journalStore, this.#applier, () => service.reserveLeftBytes, options);
+    const catchUp = () => this.#catchUp();
+    this.#snapshotter = new Snapshotter(
+      this.journalStore,
+      this.#applier,
+      () => service.reserveLeftBytes,
+      catchUp,
+      options,
+    );
     service.reservePolicy = reserveShareOf;
     const { events } = this.#applier;
     events.on('results', (batch, results) => this.#proposer.onResults(batch, results));
@@ -159,6 +169,13 @@ export class StateMachineRuntime {
     // A stale read waits for position 0, that is, only until the state is valid.
     const position = isStale ? 0 : await this.journalStore.lastPosition({ timeoutMs, signal });
     return await this.#waiters.whenApplied(position, { deadline, signal, outcome: undefined }, readState);
+  }
+
+  /** Waits until all batches that are committed now are applied. Only the wait for a quorum can time out. */
+  async #catchUp(signal?: AbortSignal): Promise<void> {
+    const position = await this.journalStore.lastPosition({ ...INTERNAL_CALL, signal });
+    const deadline = this.#options.clock.now() + TIMEOUT_MS_MAX;
+    await this.#waiters.whenApplied(position, { deadline, signal, outcome: undefined }, () => undefined);
   }
 
   readonly #onSnapshotFailed = (error: unknown): void => {

@@ -1,9 +1,8 @@
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
-import { invariant } from '../base/invariant.js';
 import { MiB } from '../base/limits.js';
 import type { JournalApplier } from './applier.js';
-import { type JournalSnapshot, type JournalStore, NO_SNAPSHOT } from './journal-store.js';
+import { type JournalPoint, type JournalSnapshot, type JournalStore, NO_SNAPSHOT } from './journal-store.js';
 import { packChunks } from './snapshot-framing.js';
 
 /** The limit on concurrent chunk writes. Proposals share their queue, so this bounds how long a proposal waits. */
@@ -46,6 +45,7 @@ export class Snapshotter {
   readonly #journalStore: JournalStore;
   readonly #applier: JournalApplier;
   readonly #reserveLeftBytes: () => number;
+  readonly #catchUp: () => Promise<void>;
   readonly #options: SnapshotterOptions;
   /**
    * The current snapshot's metadata as it was last read or written. Another node may have written a newer one since.
@@ -55,16 +55,21 @@ export class Snapshotter {
   #retryMs = RETRY_MS;
   #retryAt = Number.NEGATIVE_INFINITY;
 
-  /** @param reserveLeftBytes - Returns the free part of the disk reserve, or Infinity unless the disks are full. */
+  /**
+   * @param reserveLeftBytes - Returns the free part of the disk reserve, or Infinity unless the disks are full.
+   * @param catchUp - Waits until all batches that are committed now are applied.
+   */
   constructor(
     journalStore: JournalStore,
     applier: JournalApplier,
     reserveLeftBytes: () => number,
+    catchUp: () => Promise<void>,
     options: SnapshotterOptions,
   ) {
     this.#journalStore = journalStore;
     this.#applier = applier;
     this.#reserveLeftBytes = reserveLeftBytes;
+    this.#catchUp = catchUp;
     this.#options = options;
   }
 
@@ -127,20 +132,22 @@ export class Snapshotter {
     const [journalStore, applier, chunkBytes] = [this.#journalStore, this.#applier, this.#options.chunkBytes];
     this.#currentSnapshot = await journalStore.readCurrentSnapshot('linearizable');
     if (!isNeeded()) return;
+    // During the replay after a restart, state on disk has more commands than `applier.applied` says. Another node that
+    // restored a snapshot of it would skip those commands, although its callers may await their results.
+    await this.#catchUp();
     // A snapshot that started with room may take nothing from the reserve, because its size is unknown.
     const reserveBytesMax = this.#areDisksFull ? await this.#measureAgainstReserve() : 0;
     const id = await journalStore.beginSnapshot();
     // Read again: `beginSnapshot` has fenced off earlier snapshots, so none of them can still become current.
     const previous = await journalStore.readCurrentSnapshot('linearizable');
     await journalStore.dropChunks(previous.id + 1, id, chunkBytes); // left over from incomplete snapshots
-    const { applied } = applier;
-    if (applied.position <= previous.position) return;
-    const { bytes, writes } = await this.#capture((chunks) => {
-      invariant(applier.applied === applied, 'a snapshot has the state at the position that it records');
-      return this.#writeChunks(id, chunks, reserveBytesMax);
-    });
+    if (applier.applied.position <= previous.position) return;
+    const { point, bytes, writes } = await this.#capture(async (chunks, point) => ({
+      point,
+      ...(await this.#writeChunks(id, chunks, reserveBytesMax)),
+    }));
     await Promise.all(writes);
-    const snapshot = { ...applied, id, bytes };
+    const snapshot = { ...point, id, bytes };
     await journalStore.setCurrentSnapshot(snapshot);
     this.#currentSnapshot = snapshot;
     this.#retryMs = RETRY_MS;
@@ -149,13 +156,12 @@ export class Snapshotter {
     await journalStore.dropBatchesBefore(previous);
   }
 
-  /** Calls the state machine's `snapshot` synchronously, and passes the result to `consume` as chunks. */
-  #capture<T>(consume: (chunks: AsyncIterable<Uint8Array>) => Promise<T>): Promise<T> {
-    // `hasApplied(0)` is false only while the state is being restored, or after the applier has stopped.
-    if (!this.#applier.hasApplied(0))
-      throw new EraftError('ERAFT_UNAVAILABLE', 'cannot take a snapshot while this node is catching up. Retry later');
+  /** Calls the state machine's `snapshot`, and passes the result to `consume` as chunks. */
+  #capture<T>(consume: (chunks: AsyncIterable<Uint8Array>, point: JournalPoint) => Promise<T>): Promise<T> {
     const { chunkBytes } = this.#options;
-    return this.#applier.captureSnapshot((pieces) => consume(this.#withStallTimeout(packChunks(pieces, chunkBytes))));
+    return this.#applier.captureSnapshot((pieces, point) =>
+      consume(this.#withStallTimeout(packChunks(pieces, chunkBytes)), point),
+    );
   }
 
   /**

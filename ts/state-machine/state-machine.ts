@@ -2,11 +2,13 @@ import type { Bytes } from '../base/bytes.js';
 import type { CallOptions } from '../client/key-value.js';
 
 /**
- * The interface that your in-memory state implements to be replicated by a `ReplicatedStateMachine`. Each node has its
+ * The interface that your state implements to be replicated by a `ReplicatedStateMachine`. Each node has its
  * own instance, and applies the same commands to it in the same order.
  *
- * The methods run on the event loop that also sends heartbeats, so each call must take much less time than
- * `electionTimeoutMs`. Results and queries never leave the process and are not copied. They can be any values, but do
+ * The methods run on the event loop that also sends heartbeats, so each query, and any 64 commands, must take much less
+ * time than `electionTimeoutMs`.
+ *
+ * Results and queries never leave the process and are not copied. They can be any values, but do
  * not return an object that a later command modifies.
  *
  * @typeParam Result - The result of one command.
@@ -31,15 +33,20 @@ import type { CallOptions } from '../client/key-value.js';
  */
 export interface StateMachine<Result = unknown, Query = unknown, QueryResult = unknown> {
   /**
-   * Applies committed commands to the state. It must be synchronous and deterministic: no clock, randomness or I/O.
-   * Commands are applied again after a restart, so it must not have external side effects.
+   * Applies committed commands to the state. It must be synchronous, and depend only on the state and the commands.
+   * They are applied again after a restart, so it must have no other effects. State that is kept on disk must include
+   * the last position, and skip the commands up to it: see docs/how-to/operate/state-machine.md.
    *
    * To reject a command, return a result that says so. If this method throws, the node stops with `ERAFT_FAILED`.
    *
-   * @param commands - Up to 4,096 commands, in order. They share one buffer, so copy any bytes that you keep.
-   * @returns One result per command, in the same order.
+   * @param commands - From 1 to 64 commands, in order. Calls are sized to take about 10 ms, or twice as long as with one
+   *   command, so their boundaries differ between nodes and restarts. The commands share one buffer, so copy any bytes
+   *   that you keep.
+   * @param firstPosition - `commands[i]` has the position `firstPosition + i`. Positions count the cluster's commands
+   *   from 1, and are the same on all nodes.
+   * @returns One result per command, in the same order. That of a skipped command is ignored.
    */
-  apply(commands: readonly Uint8Array[]): readonly Result[];
+  apply(commands: readonly Uint8Array[], firstPosition: number): readonly Result[];
   /**
    * Reads from the state, and must not modify it. If this method throws, only that query is rejected.
    *
@@ -47,9 +54,11 @@ export interface StateMachine<Result = unknown, Query = unknown, QueryResult = u
    */
   query(query: Query): QueryResult;
   /**
-   * Serializes the whole state. `apply` is paused until the last piece has been read, unless `concurrentSnapshot` is
-   * set. If this method throws or stalls for a minute, the snapshot fails and is retried later. On full disks it is
-   * called twice, first to measure the snapshot.
+   * Serializes the whole state. If this method throws or stalls for a minute, the snapshot fails and is retried later.
+   * On full disks it is called twice, first to measure the snapshot.
+   *
+   * `apply` resumes at once if the result is an array of strings, or `concurrentSnapshot` is set. Otherwise it pauses
+   * until the last piece has been read. Beyond the first 64 MiB, pieces are read only as fast as they are replicated.
    *
    * @returns Strings or byte arrays of any size, as an array, a generator or a stream.
    */
@@ -103,9 +112,13 @@ export function assertStateMachine(machine: Partial<StateMachine> | undefined): 
  *
  * @throws TypeError if it does not return one result per command.
  */
-export function applyChecked(machine: StateMachine, commands: readonly Uint8Array[]): readonly unknown[] {
+export function applyChecked(
+  machine: StateMachine,
+  commands: readonly Uint8Array[],
+  firstPosition: number,
+): readonly unknown[] {
   const { length } = commands;
-  const results = machine.apply(commands);
+  const results = machine.apply(commands, firstPosition);
   if (Array.isArray(results) && results.length === length) return results;
   Promise.resolve(results).catch(() => undefined); // avoid an unhandled rejection if `apply` is async
   throw new TypeError(`apply must synchronously return an array with one result per command (expected ${length})`);
@@ -120,4 +133,8 @@ export function snapshotChecked(machine: StateMachine): Iterable<Bytes> | AsyncI
   const pieces = machine.snapshot();
   if (typeof pieces !== 'string' && !ArrayBuffer.isView(pieces)) return pieces;
   throw new TypeError('snapshot must return an iterable of pieces. Wrap a single piece in an array: [piece]');
+}
+
+export function isArrayOfStrings(pieces: Iterable<Bytes> | AsyncIterable<Bytes>): pieces is readonly string[] {
+  return Array.isArray(pieces) && pieces.every((piece) => typeof piece === 'string');
 }

@@ -7,6 +7,7 @@ import { IdempotentWriter } from '../../../ts/server/http/idempotent-writer.js';
 import { DEFAULT_SERVER_LIMITS } from '../../../ts/server/limits.js';
 import { Prng } from '../../../ts/simulation/prng.js';
 import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
+import { TimedApplyPacer } from '../../../ts/state-machine/apply-pacer.js';
 import { StateMachineRuntime } from '../../../ts/state-machine/runtime.js';
 import type { DiskSpace } from '../../simulation/storage-observer.js';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
@@ -40,6 +41,7 @@ function startStateMachine({ sim }: ShardedHarness, id: number): StateMachineRun
   };
   const clock = new ProcessClock(sim.time);
   return new StateMachineRuntime(sim.kvNode(id), {
+    pacer: new TimedApplyPacer(clock),
     ...{ stateMachine, clock, keepAliveClock: clock, random: new Prng(id, 'state machine').next },
     ...{ timeoutMs: 5_000, snapshotAfterBytes: MiB, chunkBytes: KiB },
     ...{ onFailed: assert.ifError, onSnapshotFailed: assert.ifError },
