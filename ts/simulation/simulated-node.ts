@@ -96,7 +96,20 @@ export class SimulatedNode {
     this.process = { clock, node, runtime, trackedMachine: stateMachine.tracked };
     // `rebuilt` settles once the state machine is restored from disk. A failure is also reported through `onFailed`.
     runtime.rebuilt.catch(() => undefined);
+    this.#checkAnnouncements(this.process);
     this.#workload.start(runtime, clock);
+  }
+
+  #checkAnnouncements({ node, runtime, trackedMachine }: Process): void {
+    let atElection = { term: 0, appliedCount: 0 };
+    node.events.prependListener('state', (role, term) => {
+      if (role === 'leader' && term > atElection.term) atElection = { term, appliedCount: this.#oracle.appliedCount };
+    });
+    const check = async (role: string): Promise<void> => {
+      if (role === 'leader' && trackedMachine.appliedCount < atElection.appliedCount)
+        this.#world.fail('consistency', `node ${this.id} was told that it leads before it had applied all commands`);
+    };
+    runtime.leadership.events.on('state', (role) => this.#world.spawn(check(role)));
   }
 
   /** Resumes the process after a pause. */

@@ -122,8 +122,8 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
       },
     });
     this.cluster = membershipOf(this.#runtime.journalStore.cluster);
-    node.events.on('leader', (leader) => this.#events.emit('leader', leader));
-    node.events.on('state', (role, term) => this.#events.emit('state', role, term));
+    this.#runtime.leadership.events.on('leader', (leader) => this.#events.emit('leader', leader));
+    this.#runtime.leadership.events.on('state', (role, term) => this.#events.emit('state', role, term));
   }
 
   /**
@@ -201,12 +201,15 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
 
   /** The leader that this node currently knows, or `undefined` if it knows none. `id` is its node id. */
   get leader(): { readonly id: number } | undefined {
-    return this.#node.service.leader;
+    return this.#runtime.leadership.leader;
   }
 
-  /** This node's current role, such as `'leader'` or `'follower'`. The `state` event reports changes. */
+  /**
+   * This node's current role, such as `'leader'` or `'follower'`. The `state` event reports changes. After it has won an
+   * election, a node remains a `'candidate'`, and knows no `leader`, until it has applied all earlier commands.
+   */
   get role(): NodeRole {
-    return this.#node.service.role;
+    return this.#runtime.leadership.role;
   }
 
   /**
@@ -221,10 +224,12 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
   async ready(options?: CallOptions): Promise<void> {
     validateOptionNames('ready', options, CALL_OPTION_NAMES);
     // An empty linearizable read waits for exactly this condition.
-    await this.#runtime.read(() => undefined, {
-      signal: options?.signal,
-      timeoutMs: options?.timeoutMs ?? TIMEOUT_MS_MAX,
-    });
+    do
+      await this.#runtime.read(() => undefined, {
+        signal: options?.signal,
+        timeoutMs: options?.timeoutMs ?? TIMEOUT_MS_MAX,
+      });
+    while (this.#runtime.leadership.isPending);
   }
 
   /**

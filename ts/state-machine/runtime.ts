@@ -29,6 +29,7 @@ import type { ApplyPacer } from './apply-pacer.js';
 import { ApplyWaiters } from './apply-waiters.js';
 import { batchMayUseReserve } from './batch.js';
 import { INTERNAL_CALL, JournalStore } from './journal-store.js';
+import { AnnouncedLeadership } from './leadership.js';
 import { JournalProposer } from './proposer.js';
 import { Snapshotter, type SnapshotterOptions } from './snapshotter.js';
 import type { ProposeOptions, QueryOptions, StateMachine } from './state-machine.js';
@@ -54,6 +55,7 @@ export interface RuntimeOptions extends SnapshotterOptions {
 
 export class StateMachineRuntime {
   readonly journalStore: JournalStore;
+  readonly leadership: AnnouncedLeadership;
   /** Resolves when the state machine has been rebuilt from this node's local store. Rejects if that fails. */
   readonly rebuilt: Promise<void>;
   readonly #options: RuntimeOptions;
@@ -86,7 +88,8 @@ export class StateMachineRuntime {
     this.#waiters = new ApplyWaiters(keepAliveClock, (position) => this.#applier.hasApplied(position));
     const onSent = (settled: Promise<void>): void => void this.#calls.track(settled);
     this.#proposer = new JournalProposer(this.journalStore, this.#waiters, clock, /* proposerId */ random(), onSent);
-    const catchUp = () => this.#catchUp();
+    const catchUp = (signal?: AbortSignal) => this.#catchUp(signal);
+    this.leadership = new AnnouncedLeadership(node, clock, catchUp);
     this.#snapshotter = new Snapshotter(
       this.journalStore,
       this.#applier,

@@ -4,19 +4,17 @@ import { test } from 'node:test';
 import { TimedApplyPacer } from '../../../ts/state-machine/apply-pacer.js';
 import { VirtualClock } from '../../support/client/virtual-clock.js';
 import { Fixture } from '../../support/state-machine/fixture.js';
-import { createGate, ListStateMachine } from '../../support/state-machine/state-machines.js';
+import { ListStateMachine } from '../../support/state-machine/state-machines.js';
 
 const COMMANDS = Array.from({ length: 300 }, (_, i) => String(i));
 
 /** Takes at least a millisecond for each command. */
 class SlowList extends ListStateMachine {
-  readonly started = createGate();
   mostInOneTurn = 0;
   #inThisTurn = 0;
 
   override apply(commands: readonly Uint8Array[], firstPosition?: number): number[] {
     assert.equal(firstPosition, this.items.length + 1);
-    this.started.open();
     setImmediate(() => {
       this.#inThisTurn = 0;
     });
@@ -32,7 +30,7 @@ test('the size of a call follows the cost of its commands, but not its fixed cos
     [0, 0, 64],
     [0, 1, 10],
     [0, 200, 1],
-    [20, 0.01, 64],
+    [70, 0.01, 64],
   ] as const) {
     const pacer = new TimedApplyPacer(new VirtualClock());
     for (let i = 0; i < 20; i++) void pacer.afterCall(pacer.nextCallSize(), fixedMs + commandMs * pacer.nextCallSize());
@@ -72,4 +70,17 @@ test('commands are applied while an array of strings is written, and do not chan
   await Promise.all([node.snapshot(), applied]);
   await node.close();
   assert.equal((await (await fixture.open('a')).query(null)).indexOf('during'), 20);
+});
+
+test('a node is told that it leads only after it has applied all earlier commands', async () => {
+  await using fixture = new Fixture();
+  const slow = new SlowList();
+  const { one, two } = await fixture.openCluster({ 2: slow });
+  const counts = Promise.all([
+    new Promise((resolve) => two.on('leader', (leader) => leader?.id === 2 && resolve(slow.applied))),
+    new Promise((resolve) => two.on('state', (role) => role === 'leader' && resolve(slow.applied))),
+  ]);
+  await Promise.all([COMMANDS, COMMANDS, COMMANDS].flat().map((command) => one.propose(command)));
+  await one.cluster.lead(2);
+  assert.deepEqual([await counts, two.role], [[900, 900], 'leader']);
 });
