@@ -25,12 +25,13 @@ export type { CostBudgets } from './proto/cost-budgets.js';
 export type { ConsistencyStatus, DamageStatus, Mismatch, ReplicaFault, ShardStatus } from './proto/status.js';
 export type { FollowerLag, ShardUsage, Vitals } from './proto/vitals.js';
 export type { BackendChoice } from './server/server.js';
+export type { ReplicatedStateMachineOptions } from './state-machine/options.js';
 export {
   type ClusterMembership,
   ReplicatedStateMachine,
   type ReplicatedStateMachineEvents,
-  type ReplicatedStateMachineOptions,
 } from './state-machine/replicated-state-machine.js';
 export type { ProposeOptions, QueryOptions, StateMachine } from './state-machine/state-machine.js';
+export type { StateMachineMetrics, StateMachineNodeStatus, StateMachineStatus } from './state-machine/status.js';
 export type { StorageStats } from './storage/index.js';
 export type { ClientCerts, Pem, TlsOptions } from './tls/options.js';

@@ -63,6 +63,10 @@ export class JournalProposer {
     this.#turn.onEnd(() => this.flush());
   }
 
+  get pendingCount(): number {
+    return this.#pendingCount;
+  }
+
   /** @throws ERAFT_VALUE_TOO_LARGE, ERAFT_OVERLOADED */
   add(command: Bytes, { timeoutMs, signal, useReserve }: BatchOptions, resolve: (result: unknown) => void): void {
     const bytes = byteLength(command);

@@ -2,60 +2,58 @@ import { randomInt } from 'node:crypto';
 import { EventEmitter } from 'node:events';
 import type { Bytes } from '../base/bytes.js';
 import { systemClock } from '../base/clock.js';
-import { errorMessage } from '../base/errors.js';
+import { type EraftError, errorMessage } from '../base/errors.js';
 import { keepAliveUntil } from '../base/keep-alive.js';
 import { KiB, MiB } from '../base/limits.js';
 import { SILENT_LOGGER } from '../base/logger.js';
 import { copyOptions } from '../base/objects.js';
+import { now } from '../base/timers.js';
 import { traced } from '../base/tracing.js';
 import { emitSafely, safeLogger } from '../base/user-callbacks.js';
-import type { Cluster } from '../client/admin/cluster.js';
-import type { CallOptions, ClusterStatus } from '../client/key-value.js';
+import type { ChangeOptions, Cluster, NodeInfo } from '../client/admin/cluster.js';
+import type { CallOptions } from '../client/key-value.js';
 import { CALL_DEFAULTS } from '../client/key-value-client.js';
-import {
-  CALL_OPTION_NAMES,
-  TIMEOUT_MS_MAX,
-  validateInteger,
-  validateOptionNames,
-  validateTimeout,
-} from '../client/options.js';
-import { type NodeOptions, toKvNodeOptions, validateNodeOptions } from '../embed/options.js';
+import { CALL_OPTION_NAMES, TIMEOUT_MS_MAX, validateOptionNames, validateTimeout } from '../client/options.js';
+import { toKvNodeOptions } from '../embed/options.js';
 import type { RecoverOptions } from '../embed/recovery.js';
-import type { StoreEvents } from '../embed/store.js';
 import type { KvNode } from '../kv/kv-node.js';
 import type { NodeRole } from '../kv/status/status.js';
 import { TimedApplyPacer } from './apply-pacer.js';
+import { type ReplicatedStateMachineOptions, validateOptions } from './options.js';
 import { StateMachineRuntime } from './runtime.js';
-import { assertStateMachine, type ProposeOptions, type QueryOptions, type StateMachine } from './state-machine.js';
+import type { ProposeOptions, QueryOptions, StateMachine } from './state-machine.js';
+import { type StateMachineMetrics, type StateMachineStatus, toStateMachineStatus } from './status.js';
 
-/** Options for {@link ReplicatedStateMachine.open}: those of `Store.open` except `shared`, and the two below. */
-export interface ReplicatedStateMachineOptions<Result = unknown, Query = unknown, QueryResult = unknown>
-  extends NodeOptions {
-  /**
-   * The state machine to replicate. It must be in its initial state, which must be the same on all nodes. Pass a new
-   * instance to every call of `open`.
-   */
-  readonly stateMachine: StateMachine<Result, Query, QueryResult>;
-  /**
-   * A snapshot is taken automatically once this many bytes of commands have been applied since the last one. If the
-   * last snapshot's size exceeds this value, that size is the threshold instead. At least 1. Default: 16 MiB.
-   */
-  readonly snapshotAfterBytes?: number | undefined;
-}
-
-/**
- * The events of a {@link ReplicatedStateMachine}. `leader`, `state` and `failed` are the same as for a `Store`. After
- * `failed`, all calls reject with `ERAFT_FAILED` and the node closes itself.
- */
-export interface ReplicatedStateMachineEvents extends Pick<StoreEvents, 'leader' | 'state' | 'failed'> {
+/** The events of a {@link ReplicatedStateMachine}, with their listeners' arguments. */
+export interface ReplicatedStateMachineEvents {
+  /** {@link ReplicatedStateMachine.leader} has changed. If it is this node, that has applied all earlier commands. */
+  leader: [leader: { readonly id: number } | undefined];
+  /** {@link ReplicatedStateMachine.role} or the Raft term has changed. */
+  state: [role: NodeRole, term: number];
+  /** `apply`, `restore` or the disk has failed. All calls now reject with `ERAFT_FAILED`, and the node closes itself. */
+  failed: [error: EraftError];
   /**
    * An automatic snapshot failed. It is retried when more commands arrive, and all commands are retained until then.
    */
   snapshotFailed: [error: unknown];
 }
 
-/** The methods that list and change the nodes of a replicated state machine's cluster. See {@link Cluster}. */
-export type ClusterMembership = Pick<Cluster, 'nodes' | 'remove' | 'replace' | 'lead' | 'setVoters'>;
+/**
+ * Lists and changes the nodes of a replicated state machine's cluster. Each method resolves with the resulting members.
+ * See docs/how-to/operate/state-machine.md.
+ */
+export interface ClusterMembership {
+  /** Lists the members. */
+  nodes(options?: CallOptions): Promise<readonly NodeInfo[]>;
+  /** Removes a node for good. Its id is never used again. */
+  remove(node: number, options?: ChangeOptions): Promise<readonly NodeInfo[]>;
+  /** Gives the vote of `node` to `replacement`, which has joined, and removes `node`. */
+  replace(node: number, replacement: number, options?: ChangeOptions): Promise<readonly NodeInfo[]>;
+  /** Transfers the leadership. `node` announces it once it has applied all earlier commands. */
+  lead(node: number, options?: CallOptions): Promise<readonly NodeInfo[]>;
+  /** Sets how many nodes vote: an odd number from 1 to 31, initially 3. The others apply all commands too. */
+  setVoters(count: number, options?: CallOptions): Promise<readonly NodeInfo[]>;
+}
 
 const SNAPSHOT_AFTER_BYTES = 16 * MiB;
 /** The size of the values in which a snapshot is stored. */
@@ -67,7 +65,7 @@ const openedMachines = new WeakSet<StateMachine>();
 
 /**
  * One node of a cluster that replicates your own {@link StateMachine}. Every node applies the same commands in the same
- * order. The state lives in memory, and is rebuilt after a restart from a snapshot and the commands after it. See
+ * order. The state is rebuilt after a restart from a snapshot and the commands after it. See
  * docs/tutorials/state-machine.md for a guide.
  *
  * @typeParam Result - The result of one command.
@@ -146,10 +144,8 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
   static async open<Result, Query, QueryResult>(
     options: ReplicatedStateMachineOptions<Result, Query, QueryResult>,
   ): Promise<ReplicatedStateMachine<Result, Query, QueryResult>> {
-    validateNodeOptions('ReplicatedStateMachine.open', options, ['stateMachine', 'snapshotAfterBytes']);
-    const { stateMachine, snapshotAfterBytes, ...nodeOptions } = options;
-    assertStateMachine(stateMachine);
-    if (snapshotAfterBytes !== undefined) validateInteger(snapshotAfterBytes, 'snapshotAfterBytes', /* min */ 1);
+    validateOptions(options);
+    const { stateMachine, snapshotAfterBytes: _, ...nodeOptions } = options;
     const timeoutMs = validateTimeout(options.timeoutMs, CALL_DEFAULTS.timeoutMs);
     if (openedMachines.has(stateMachine))
       throw new TypeError('this stateMachine instance was already opened. Create a new instance');
@@ -179,7 +175,7 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
   /**
    * Performs an unsafe recovery: creates a new cluster from one surviving data directory after a quorum was lost
    * permanently. Commands that this node had not received are lost. The options, result and errors are those of
-   * `Store.recover`.
+   * `Store.recover`. Delete any state that the state machine keeps on disk, because positions may be used again.
    *
    * @example
    * await ReplicatedStateMachine.recover({ dir: './node-1', confirm: () => true });
@@ -223,12 +219,10 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
    */
   async ready(options?: CallOptions): Promise<void> {
     validateOptionNames('ready', options, CALL_OPTION_NAMES);
-    // An empty linearizable read waits for exactly this condition.
-    do
-      await this.#runtime.read(() => undefined, {
-        signal: options?.signal,
-        timeoutMs: options?.timeoutMs ?? TIMEOUT_MS_MAX,
-      });
+    const deadline = now() + validateTimeout(options?.timeoutMs, TIMEOUT_MS_MAX);
+    const remainingMs = (): number => Math.max(1, Math.floor(deadline - now()));
+    // An empty linearizable read waits for this condition. A new leader's own read may end a little later.
+    do await this.#runtime.read(() => undefined, { signal: options?.signal, timeoutMs: remainingMs() });
     while (this.#runtime.leadership.isPending);
   }
 
@@ -280,11 +274,13 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
   }
 
   /**
-   * Takes a snapshot and replicates it to all nodes. Resolves when a snapshot includes every command that this node had
-   * applied at the time of the call. Calling it is optional, because snapshots are also taken automatically.
+   * Waits until this node has caught up, takes a snapshot and replicates it to all nodes. Resolves when a snapshot
+   * includes every command that this node had applied at the time of the call.
+   *
+   * Calling it is optional, because snapshots are also taken automatically.
    *
    * @throws {@link EraftError} `ERAFT_SNAPSHOT_LOST` if another node starts a snapshot concurrently, or
-   *   `ERAFT_UNAVAILABLE` if this node is catching up. An error that the state machine's `snapshot` throws is passed
+   *   `ERAFT_UNAVAILABLE` without a quorum. An error that the state machine's `snapshot` throws is passed
    *   through. `ERAFT_DISK_FULL` means that the state does not fit on the disks: shrink it, and retry.
    * @example
    * await counter.snapshot();
@@ -299,8 +295,22 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
    * @example
    * const { leader, nodes } = await counter.status();
    */
-  status(options?: CallOptions): Promise<ClusterStatus> {
-    return this.#runtime.journalStore.status(options);
+  async status(options?: CallOptions): Promise<StateMachineStatus> {
+    return toStateMachineStatus(await this.#runtime.journalStore.status(options));
+  }
+
+  /**
+   * Returns this node's metrics. It needs no quorum.
+   *
+   * @throws {@link EraftError} `ERAFT_FAILED` or `ERAFT_CLOSED` if the node has stopped.
+   * @example
+   * const { appliedPosition, applySeconds } = await counter.metrics();
+   */
+  async metrics(): Promise<StateMachineMetrics> {
+    const own = this.#runtime.metrics();
+    const { term, leaderChanges, logBytes, storeBytes, roomBytes, diskFull, commitSeconds, peers } =
+      this.#node.metrics();
+    return { ...own, term, leaderChanges, logBytes, storeBytes, roomBytes, diskFull, commitSeconds, peers };
   }
 
   /**

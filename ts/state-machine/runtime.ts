@@ -137,6 +137,16 @@ export class StateMachineRuntime {
     await this.#calls.track(this.#snapshotter.snapshotNow());
   }
 
+  metrics() {
+    if (this.#createRejection !== null) throw this.#createRejection(undefined);
+    return {
+      role: this.leadership.role,
+      appliedPosition: this.#applier.applied.commandCount,
+      applySeconds: this.#applier.applyMs / 1_000,
+      pendingProposals: this.#proposer.pendingCount,
+    };
+  }
+
   /** Waits up to `timeoutMs` for pending calls, then rejects those that remain. Does not close the node. */
   async close(timeoutMs: number): Promise<void> {
     this.#createRejection ??= (outcome) =>
