@@ -1,6 +1,8 @@
 import { assertBytes, type Bytes } from '../base/bytes.js';
+import { sleep } from '../base/clock.js';
 import { isArrayOfStrings, type StateMachine, snapshotChecked } from '../state-machine/state-machine.js';
 import type { Oracle, TrackedMachine } from './oracle.js';
+import type { ProcessClock } from './virtual-clock.js';
 import type { World } from './world.js';
 
 /**
@@ -23,9 +25,11 @@ export class ObservedMachine implements StateMachine {
   readonly counts = { snapshots: 0, restores: 0 };
   readonly #world: World;
   readonly #oracle: Oracle;
+  readonly #clock: ProcessClock;
 
-  constructor(world: World, oracle: Oracle, name: string) {
-    this.tracked = oracle.createMachine(name);
+  constructor(world: World, oracle: Oracle, tracked: TrackedMachine, clock: ProcessClock) {
+    this.tracked = tracked;
+    this.#clock = clock;
     this.concurrentSnapshot = this.tracked.machine.concurrentSnapshot === true;
     this.#world = world;
     this.#oracle = oracle;
@@ -48,11 +52,16 @@ export class ObservedMachine implements StateMachine {
   }
 
   snapshot(): string[] | AsyncIterable<Bytes> {
-    const { machine, appliedCount } = this.tracked;
+    const { name, machine, appliedCount, keptCount, run } = this.tracked;
+    if (appliedCount < keptCount) this.#world.fail('consistency', `${name} took a snapshot during its replay`);
     this.counts.snapshots += 1;
     try {
-      const pieces = snapshotChecked(machine);
-      return isArrayOfStrings(pieces) ? [String(appliedCount), ...pieces] : this.#delayedPieces(appliedCount, pieces);
+      const pieces = run(() => snapshotChecked(machine));
+      if (isArrayOfStrings(pieces)) return [String(appliedCount), ...pieces];
+      const delayed = this.#delayedPieces(appliedCount, pieces);
+      // A generator's body runs in the context of `next`.
+      const iterator = { next: () => run(() => delayed.next()), return: () => delayed.return(undefined) };
+      return { [Symbol.asyncIterator]: () => iterator };
     } catch (cause) {
       this.#oracle.failWithException(/* check */ 'snapshot', /* methodName */ 'snapshot', cause);
     }
@@ -83,6 +92,7 @@ export class ObservedMachine implements StateMachine {
   }
 
   #randomDelay(): Promise<void> {
-    return this.#world.sleep(this.#world.prng.between(0, SNAPSHOT_DELAY_MS_MAX));
+    // The process's clock ends with a crash, after which the machine must not touch its files.
+    return sleep(this.#clock, this.#world.prng.between(0, SNAPSHOT_DELAY_MS_MAX));
   }
 }

@@ -37,8 +37,14 @@ export type SeededRandom = Pick<Prng, 'next' | 'below' | 'between' | 'chance' | 
  * @typeParam M - Your state machine's type.
  */
 export interface SimulationOptions<M extends StateMachine = StateMachine> {
-  /** Returns a new instance of your state machine in its initial state. */
-  stateMachine(): M;
+  /**
+   * Returns a new instance of your state machine. If it has a `Symbol.dispose` method, that is called before the node's
+   * next instance starts, and at the end of the run.
+   *
+   * @param node.dir - A temporary directory for state on disk. It is empty at first, and survives the node's restarts.
+   *   Use it only with synchronous calls. A crash does not drop unsynced writes from it.
+   */
+  stateMachine(node: { readonly dir: string }): M;
   /** Returns the next command to propose, of at most `commandBytesMax` bytes. */
   command(random: SeededRandom): Bytes;
   /**

@@ -1,16 +1,18 @@
 import { inspect } from 'node:util';
 import { type Bytes, copyBytes } from '../base/bytes.js';
 import { errorMessage } from '../base/errors.js';
-import {
-  applyChecked,
-  assertStateMachine,
-  type StateMachine,
-  snapshotChecked,
-} from '../state-machine/state-machine.js';
+import { applyChecked, type StateMachine, snapshotChecked } from '../state-machine/state-machine.js';
 import type { SimulationCheck } from './failure.js';
 import { abbreviate, digestOf, formatValue } from './format.js';
+import type { MachineHost } from './machine-host.js';
 import { COMMAND_ID_BYTES, type SimulationSettings } from './options.js';
+import { Prng } from './prng.js';
+import { runShifted } from './shifted-clocks.js';
 import type { World } from './world.js';
+
+const REPLAYED_COMMANDS = 64;
+const CLOCK_STEP_MS_MAX = 86_400_000;
+const YEAR_MS = 365 * 86_400_000;
 
 /** An instance of the application's state machine (*machine* for short), with what the oracle knows about it. */
 export interface TrackedMachine {
@@ -21,6 +23,10 @@ export interface TrackedMachine {
   appliedCount: number;
   /** True once it has been restored from a snapshot. Its failures are then attributed to the `snapshot` check. */
   isRestored: boolean;
+  /** The most commands that it may have kept on disk from before its start. It is not compared during their replay. */
+  keptCount: number;
+  /** Calls the machine's code with its own clock. */
+  run<T>(call: () => T): T;
 }
 
 /** A command with its formatted result on the reference machine. */
@@ -38,15 +44,22 @@ export class Oracle {
   readonly #world: World;
   readonly #settings: SimulationSettings;
   readonly #reference: TrackedMachine;
+  readonly #referenceHost: MachineHost;
+  readonly createHost: () => MachineHost;
+  readonly #clockPrng: Prng;
+  #clockDirection = 1;
   readonly #history: AppliedCommand[] = [];
   /** The reference's formatted state, abbreviated, keyed by the number of applied commands. */
   readonly #states = new Map<number, string>();
   readonly #commandOutcomes = new Map<number, 'applied' | 'refused'>();
 
-  constructor(world: World, settings: SimulationSettings) {
+  constructor(world: World, settings: SimulationSettings, createHost: () => MachineHost) {
     this.#world = world;
     this.#settings = settings;
-    this.#reference = this.createMachine(/* name in failure messages */ 'a machine');
+    this.createHost = createHost;
+    this.#clockPrng = new Prng(settings.seed, 'clocks');
+    this.#referenceHost = createHost();
+    this.#reference = this.createMachine(/* name in failure messages */ 'a machine', this.#referenceHost);
   }
 
   /** The number of commands that the most advanced replica has applied. */
@@ -54,12 +67,20 @@ export class Oracle {
     return this.#reference.appliedCount;
   }
 
-  createMachine(name: string): TrackedMachine {
-    const machine = this.#settings.stateMachine();
-    assertStateMachine(machine);
+  createMachine(name: string, host = this.createHost()): TrackedMachine {
+    // The directions alternate, so that any deadline near the real time has passed on some machines only.
+    this.#clockDirection *= -1;
+    let offsetMs = this.#clockDirection * Math.round(this.#clockPrng.between(10, 50) * YEAR_MS);
+    const run = <T>(call: () => T): T => {
+      // A constant offset would not show in the difference of two readings.
+      offsetMs += Math.sign(offsetMs) * this.#clockPrng.below(CLOCK_STEP_MS_MAX);
+      return runShifted(offsetMs, call);
+    };
+    const keptCount = host.usesDir ? this.#history.length : 0;
+    const machine = run(() => host.start(this.#settings));
     if (machine === this.#reference?.machine)
       throw new TypeError('stateMachine must return a new instance on every call');
-    return { name, machine, appliedCount: 0, isRestored: false };
+    return { name, machine, appliedCount: 0, isRestored: false, keptCount, run };
   }
 
   /**
@@ -88,7 +109,7 @@ export class Oracle {
       batch.map((command) => command.subarray(COMMAND_ID_BYTES)),
     );
     for (const [i, { bytes, result }] of expected.entries()) {
-      if (results[i] !== result)
+      if (results[i] !== result && firstPosition + i > tracked.keptCount)
         this.#failMismatch(tracked, `result for ${previewBytes(bytes)}`, results[i] ?? '', result);
     }
     this.checkState(tracked);
@@ -121,7 +142,7 @@ export class Oracle {
       const message = `${name} violates the invariant after ${appliedCount} commands: ${errorMessage(cause)}`;
       this.#world.fail(tracked.isRestored ? 'snapshot' : 'invariant', message, cause);
     }
-    if (state === undefined) return;
+    if (state === undefined || appliedCount < tracked.keptCount) return;
     const actual = formatValue(this.#callOrFail(tracked, 'state', () => state(machine)));
     if (tracked === this.#reference) this.#states.set(appliedCount, abbreviate(actual));
     else if (abbreviate(actual) !== this.#states.get(appliedCount))
@@ -139,7 +160,8 @@ export class Oracle {
 
   async restore(tracked: TrackedMachine, pieces: AsyncIterable<Uint8Array>): Promise<void> {
     tracked.isRestored = true;
-    await tracked.machine.restore(pieces);
+    await tracked.run(() => tracked.machine.restore(pieces));
+    tracked.keptCount = 0;
   }
 
   /** Checks that all replicas end in the reference's state, and that `restore` fully replaces any existing state. */
@@ -155,12 +177,31 @@ export class Oracle {
     const restoreTarget = this.createMachine(/* name in failure messages */ 'a machine');
     // Restore the full state and then the initial state into the same instance, which must forget the former.
     for (const source of [this.#reference, this.createMachine('a new machine')]) {
-      const pieces = streamOf(await this.#snapshotPieces(source));
+      const pieces = streamOf(await source.run(() => this.#snapshotPieces(source)));
       await this.restore(restoreTarget, pieces).catch((cause: unknown) =>
         this.failWithException('snapshot', 'restore', cause),
       );
       restoreTarget.appliedCount = source.appliedCount;
       await this.#checkSameState(restoreTarget, source);
+    }
+    if (this.#referenceHost.usesDir) await this.#checkReplay();
+  }
+
+  /**
+   * Restarts a machine without a snapshot, so that a call has both old and new commands. On the nodes, `restore` usually
+   * hides how they are skipped.
+   */
+  async #checkReplay(): Promise<void> {
+    const host = this.createHost();
+    const commands = this.#history.slice(0, REPLAYED_COMMANDS).map(({ bytes }) => bytes);
+    const unrestarted = this.createMachine('a machine');
+    for (let count = 0; count < commands.length; ) {
+      const restarted = this.createMachine('a restarted machine', host);
+      // A call with only old commands must not lower the stored position.
+      if (count > 0) this.#applyTo(restarted, commands.slice(0, 1));
+      count += REPLAYED_COMMANDS / 4;
+      for (const each of [restarted, unrestarted]) this.#applyTo(each, commands.slice(each.appliedCount, count));
+      await this.#checkSameState(restarted, unrestarted);
     }
   }
 
@@ -177,7 +218,7 @@ export class Oracle {
   async #stateOf(tracked: TrackedMachine): Promise<string> {
     const { state } = this.#settings;
     if (state !== undefined) return formatValue(state(tracked.machine));
-    const bytes = Buffer.concat(await this.#snapshotPieces(tracked));
+    const bytes = Buffer.concat(await tracked.run(() => this.#snapshotPieces(tracked)));
     return `a snapshot of ${bytes.length} bytes, ${digestOf(bytes)}: ${previewBytes(bytes)}`;
   }
 
@@ -196,7 +237,9 @@ export class Oracle {
     tracked.appliedCount += commands.length;
     const call = `apply([${commands.map(previewBytes).join(', ')}])`;
     const padded = commands.map((command) => copyWithPadding(tracked.name, command));
-    return this.#callOrFail(tracked, call, () => applyChecked(tracked.machine, padded, firstPosition)).map(formatValue);
+    return this.#callOrFail(tracked, call, () =>
+      tracked.run(() => applyChecked(tracked.machine, padded, firstPosition)),
+    ).map(formatValue);
   }
 
   #callOrFail<T>({ isRestored }: TrackedMachine, call: string, run: () => T): T {
@@ -208,7 +251,7 @@ export class Oracle {
   }
 
   #failMismatch(
-    { name, appliedCount, isRestored }: TrackedMachine,
+    { name, appliedCount, isRestored, keptCount }: TrackedMachine,
     label: string,
     actual: string,
     expected = '',
@@ -216,8 +259,9 @@ export class Oracle {
     const hint = isRestored
       ? 'It was restored from a snapshot. Does snapshot write the whole state, and does restore discard the old state?'
       : 'Does apply use a clock, randomness, the boundaries of its calls or anything else outside its state? Does query or snapshot modify the state?';
+    const diskHint = keptCount > 0 ? 'Does apply skip the positions that the state on disk already has? ' : '';
     const comparison = `  found:    ${abbreviate(actual)}\n  expected: ${abbreviate(expected)}`;
-    const message = `after ${appliedCount} commands, ${name} has a different ${label}\n${comparison}\n  ${hint}`;
+    const message = `after ${appliedCount} commands, ${name} has a different ${label}\n${comparison}\n  ${diskHint}${hint}`;
     this.#world.fail(isRestored ? 'snapshot' : 'determinism', message);
   }
 }
@@ -225,9 +269,9 @@ export class Oracle {
 /**
  * Runs a query and formats its result. An exception counts as a result, because `query` may throw to reject a query.
  */
-function formatQueryResult({ machine }: TrackedMachine, query: unknown): string {
+function formatQueryResult({ machine, run }: TrackedMachine, query: unknown): string {
   try {
-    return formatValue(machine.query(query));
+    return formatValue(run(() => machine.query(query)));
   } catch (error) {
     return `throws ${errorMessage(error)}`;
   }

@@ -7,9 +7,11 @@
 // The simulator that tests eraft itself is separate (test/simulation), but reuses parts of this module. This module may
 // import ts/state-machine and the layers below it.
 import type { StateMachine } from '../state-machine/state-machine.js';
+import { MachineHost } from './machine-host.js';
 import { Nemesis } from './nemesis.js';
-import { resolveSettings, type SimulationOptions, type SimulationReport } from './options.js';
+import { resolveSettings, type SimulationOptions, type SimulationReport, type SimulationSettings } from './options.js';
 import { Oracle } from './oracle.js';
+import { withShiftableClocks } from './shifted-clocks.js';
 import { type BootstrapOptions, SimulatedNode, TIMEOUT_MS } from './simulated-node.js';
 import { Workload } from './workload.js';
 import { World } from './world.js';
@@ -22,8 +24,11 @@ const RECOVERY_TIMEOUT_MS = 120_000;
 
 /**
  * Tests your state machine in a simulated cluster. It runs a random workload under faults, lets the cluster recover,
- * and checks results, state and snapshots throughout. It runs in virtual time and uses no real disk or network. The
- * same seed produces the same run.
+ * and checks results, state and snapshots throughout. It runs in virtual time and uses no real network. The same seed
+ * produces the same run.
+ *
+ * Each instance of the state machine sees `Date`, `performance.now`, `process.hrtime` and `process.uptime` shifted by
+ * decades. They are restored afterwards. docs/tutorials/state-machine.md lists the inputs that are not varied.
  *
  * @param options - Functions that create your state machine and its commands, with optional checks and settings.
  * @returns The statistics of the run, if all checks passed.
@@ -42,9 +47,23 @@ const RECOVERY_TIMEOUT_MS = 120_000;
  */
 export async function simulate<M extends StateMachine>(options: SimulationOptions<M>): Promise<SimulationReport> {
   const settings = resolveSettings(options);
+  const hosts: MachineHost[] = [];
+  const createHost = (): MachineHost => {
+    const host = new MachineHost();
+    hosts.push(host);
+    return host;
+  };
+  try {
+    return await withShiftableClocks(() => runSimulation(settings, createHost));
+  } finally {
+    for (const host of hosts) host.destroy();
+  }
+}
+
+async function runSimulation(settings: SimulationSettings, createHost: () => MachineHost): Promise<SimulationReport> {
   const { seed, nodes: nodeCount, durationMs, commandBytesMax } = settings;
   const world: World = new World(seed, settings.log);
-  const oracle = new Oracle(world, settings);
+  const oracle = new Oracle(world, settings, createHost);
   const workload = new Workload(world, oracle, settings);
   const allNodes: SimulatedNode[] = []; // Unlike `nodes`, this keeps the nodes that were replaced.
   const nodes = new Set<SimulatedNode>();

@@ -8,6 +8,7 @@ import { StateMachineRuntime } from '../state-machine/runtime.js';
 import { CHUNKS_IN_FLIGHT_MAX } from '../state-machine/snapshotter.js';
 import { deleteMemoryDisk, openStorage, type Storage, type StorageOptions } from '../storage/index.js';
 import type { MemoryNetwork } from '../transport/memory-network.js';
+import type { MachineHost } from './machine-host.js';
 import { ObservedMachine } from './observed-machine.js';
 import type { Oracle, TrackedMachine } from './oracle.js';
 import type { Prng } from './prng.js';
@@ -46,6 +47,7 @@ export class SimulatedNode {
   readonly machineCounts: ObservedMachine['counts'][] = [];
   readonly #world: World;
   readonly #oracle: Oracle;
+  readonly #host: MachineHost;
   readonly #workload: Workload;
   readonly #bootstrap: BootstrapOptions;
   readonly #commandBytesMax: number;
@@ -56,6 +58,7 @@ export class SimulatedNode {
   constructor(world: World, oracle: Oracle, workload: Workload, bootstrap: BootstrapOptions, commandBytesMax: number) {
     this.#world = world;
     this.#oracle = oracle;
+    this.#host = oracle.createHost();
     this.#workload = workload;
     this.#bootstrap = bootstrap;
     this.#commandBytesMax = commandBytesMax;
@@ -83,7 +86,8 @@ export class SimulatedNode {
         openStorage: (storageOptions) => this.#openStorage(storageOptions, clock),
       },
     });
-    const stateMachine = new ObservedMachine(world, this.#oracle, `node ${this.id}`);
+    const tracked = this.#oracle.createMachine(`node ${this.id}`, this.#host);
+    const stateMachine = new ObservedMachine(world, this.#oracle, tracked, clock);
     this.machineCounts.push(stateMachine.counts);
     const runtime = new StateMachineRuntime(node, {
       // In production, `keepAliveClock` is for timers that keep the process from exiting. That does not matter here.
@@ -93,7 +97,7 @@ export class SimulatedNode {
       onSnapshotFailed: () => undefined, // `ObservedMachine` reports the failures that the application causes
     });
     world.trace.recordEvent(`node ${this.id} starts`);
-    this.process = { clock, node, runtime, trackedMachine: stateMachine.tracked };
+    this.process = { clock, node, runtime, trackedMachine: tracked };
     // `rebuilt` settles once the state machine is restored from disk. A failure is also reported through `onFailed`.
     runtime.rebuilt.catch(() => undefined);
     this.#checkAnnouncements(this.process);

@@ -1,6 +1,8 @@
 // Tests the replicated state machine under simulated faults, and that `eraft/simulation` detects bugs in a state
 // machine.
 import assert from 'node:assert/strict';
+import { existsSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { test } from 'node:test';
 import {
   FAULTS,
@@ -54,6 +56,7 @@ const BUGS: Record<
   [SimulationCheck, Partial<ChecksumStateMachine> & ThisType<ChecksumStateMachine> & { concurrentSnapshot?: true }]
 > = {
   'randomness in apply()': ['determinism', { apply: (commands) => commands.map(() => Math.random()) }],
+  'an apply() that depends on the size of its call': ['determinism', { apply: (all) => all.map(() => all.length) }],
   'a query() that modifies the state': [
     'determinism',
     {
@@ -108,4 +111,61 @@ test('the simulator detects a violated invariant, and diverging states whose res
   await assert.rejects(simulate({ ...CORRECT_SETUP, seed: 1, stateMachine, state: (machine) => machine }), {
     check: 'determinism',
   });
+});
+
+const HOUR_MS = 3_600_000;
+for (const [name, read] of Object.entries({
+  'a deadline': (startMs: number) => Date.now() < startMs + HOUR_MS,
+  'the year': () => new Date().getUTCFullYear(),
+  'Date()': () => Date().slice(0, 15),
+  'performance.now()': () => Math.floor(performance.now() / HOUR_MS),
+  'process.hrtime()': () => Math.floor(process.hrtime()[0] / 3_600),
+  'process.hrtime.bigint()': () => process.hrtime.bigint() >> 42n,
+  'process.uptime()': () => Math.floor(process.uptime() / 3_600),
+}))
+  test(`the simulator detects an apply() that reads ${name}, and restores the clocks`, async () => {
+    const globals = () => [Date, Date.now, Date.prototype.constructor, performance.now, process.hrtime, process.uptime];
+    const [before, startMs] = [globals(), Date.now()];
+    const stateMachine = () =>
+      Object.assign(new ChecksumStateMachine(), { apply: (all: unknown[]) => all.map(() => read(startMs)) });
+    await assert.rejects(simulate({ ...CORRECT_SETUP, stateMachine, seed: 1, nodes: 1 }), { check: 'determinism' });
+    assert.deepEqual(globals(), before);
+  });
+
+/** Counts commands in a file. */
+function fileCounter(dir: string, skipsApplied: boolean) {
+  const path = join(dir, 'state');
+  const read = () => (existsSync(path) ? readFileSync(path, 'utf8') : '0');
+  return {
+    apply: (commands: readonly Uint8Array[], firstPosition: number) =>
+      commands.map((_, i) => {
+        if (skipsApplied && firstPosition + i <= Number(read())) return null;
+        writeFileSync(path, String(Number(read()) + 1), { flag: existsSync(path) ? 'r+' : 'w' });
+        return read();
+      }),
+    query: read,
+    snapshot: () => [read()],
+    async restore(pieces: AsyncIterable<Uint8Array>) {
+      for await (const piece of pieces) writeFileSync(path, piece);
+    },
+  };
+}
+
+test('state on disk survives restarts, and must skip the commands that it has', async () => {
+  const dirs: string[] = [];
+  const run = (skipsApplied: boolean) =>
+    simulate({
+      ...CORRECT_SETUP,
+      seed: 1,
+      durationMs: 4_000,
+      faults: ['crash', 'blackout'],
+      stateMachine({ dir }) {
+        dirs.push(dir);
+        return fileCounter(dir, skipsApplied);
+      },
+    });
+  await run(true);
+  assert.ok(new Set(dirs).size < dirs.length - 1);
+  await assert.rejects(run(false), { check: 'determinism' });
+  assert.deepEqual(dirs.filter(existsSync), []);
 });

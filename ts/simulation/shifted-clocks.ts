@@ -1,0 +1,56 @@
+// Shows each instance of the application's state machine a different time, so that one that reads a clock diverges.
+// The offset follows the asynchronous context. All other code sees the real time, also in concurrent simulations.
+import { AsyncLocalStorage } from 'node:async_hooks';
+
+const offsets = new AsyncLocalStorage<number>();
+const wallOffsetMs = (): number => offsets.getStore() ?? 0;
+/** Monotonic clocks are never negative. */
+const monotonicOffsetMs = (): number => Math.abs(wallOffsetMs());
+
+let runCount = 0;
+let undoReplacements: (() => void)[] = [];
+
+/** Has an effect only within `withShiftableClocks`. */
+export function runShifted<T>(offsetMs: number, run: () => T): T {
+  return offsets.run(offsetMs, run);
+}
+
+/** Replaces the global clocks until `run`, and all others that overlap it, have ended. */
+export async function withShiftableClocks<T>(run: () => Promise<T>): Promise<T> {
+  if (runCount++ === 0) undoReplacements = replaceClocks();
+  try {
+    return await run();
+  } finally {
+    if (--runCount === 0) {
+      for (const undo of undoReplacements) undo();
+      offsets.disable();
+    }
+  }
+}
+
+function replaceClocks(): (() => void)[] {
+  const [{ now }, { hrtime, uptime }, performanceNow] = [Date, process, performance.now.bind(performance)];
+  const shiftedDate = new Proxy(Date, {
+    construct: (target, args, newTarget) => Reflect.construct(target, args.length > 0 ? args : [Date.now()], newTarget),
+    apply: () => new Date().toString(),
+  });
+  const bigint = (): bigint => hrtime.bigint() + BigInt(monotonicOffsetMs()) * 1_000_000n;
+  // `hrtime` subtracts its argument from the time.
+  const shiftedHrtime = ([seconds, nanoseconds] = [0, 0]) =>
+    hrtime([seconds - Math.floor(monotonicOffsetMs() / 1_000), nanoseconds]);
+  return [
+    replace(Date, 'now', () => now() + wallOffsetMs()),
+    replace(Date.prototype, 'constructor', shiftedDate),
+    replace(globalThis, 'Date', shiftedDate),
+    replace(performance, 'now', () => performanceNow() + monotonicOffsetMs()),
+    replace(process, 'hrtime', Object.assign(shiftedHrtime, { bigint })),
+    replace(process, 'uptime', () => uptime() + monotonicOffsetMs() / 1_000),
+  ];
+}
+
+/** Returns a function that restores the property. */
+function replace(object: object, name: string, value: unknown): () => void {
+  const original = Object.getOwnPropertyDescriptor(object, name);
+  Object.defineProperty(object, name, { value, configurable: true, writable: true });
+  return () => (original ? Object.defineProperty(object, name, original) : Reflect.deleteProperty(object, name));
+}
