@@ -364,6 +364,11 @@ export interface MirrorOptions<K = Bytes> extends RangeOptions<K> {
    * keys are loaded again, two copies exist. Default: 64 MiB.
    */
   bytesMax?: number | undefined;
+  /**
+   * With `'stale'`, the first load reads one replica, and needs no quorum. The mirror is then stale until it has loaded
+   * the keys again with a quorum. A replica that has never caught up is not used. Default: `'linearizable'`.
+   */
+  consistency?: 'linearizable' | 'stale' | undefined;
   /** Cancels the first load, or closes the mirror. */
   signal?: AbortSignal | undefined;
   /** How long the first load may make no progress, in milliseconds. Default: the store's or client's `timeoutMs`. */
@@ -398,6 +403,17 @@ export interface Mirror<K, V> extends Iterable<[K, V]>, AsyncDisposable {
    * reads return the last known values.
    */
   readonly isStale: boolean;
+  /**
+   * Waits until the copy has every write that was acknowledged before this call, such as your own. It needs a quorum,
+   * and costs a read and a small write in each shard, which concurrent calls share.
+   *
+   * @throws {@link EraftError} `ERAFT_READ_TIMEOUT`, `ERAFT_ABORTED` or `ERAFT_CLOSED`.
+   * @example
+   * await using config = await kv.mirror({ prefix: 'config/' });
+   * await kv.put('config/theme', 'dark');
+   * await config.sync();
+   */
+  sync(options?: CallOptions): Promise<void>;
   /** Adds a listener for one of the {@link MirrorEvents}. */
   on<Name extends keyof MirrorEvents<K, V>>(name: Name, listener: (...args: MirrorEvents<K, V>[Name]) => void): this;
   /** Removes a listener. */
@@ -705,7 +721,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
   watch(options?: WatchOptions<K>): Watch<K, V>;
   /**
    * Loads a range of keys into memory, and keeps that copy up to date with a watch. Its reads are synchronous. A write
-   * appears in it shortly after it is acknowledged, even if this client made it.
+   * appears in it shortly after it is acknowledged, even if this client made it. {@link Mirror.sync} waits for that.
    *
    * After any failure of the watch, including lost history and growth beyond `bytesMax`, the mirror is stale and keeps
    * its values until it has loaded all keys again. It keeps the process alive until it or the store is closed.

@@ -17,13 +17,25 @@ import type { KeyRange } from '../base/key-range.js';
 import { wrongType } from '../base/known-options.js';
 import { KiB, MiB } from '../base/limits.js';
 import { emitSafely } from '../base/user-callbacks.js';
+import { CONSISTENCY } from '../proto/read-batch.js';
+import { MIN_REVISION_CAUGHT_UP } from '../proto/scan-frames.js';
 import { onAbort, sleepUnlessAborted } from './abort.js';
-import { abortError, closedError } from './call.js';
+import { abortError, closedError, PendingCalls } from './call.js';
 import type { ClientDeps } from './deps.js';
 import { type EntryCodec, RAW_ENTRIES } from './entry-codec.js';
-import type { Change, ChangeBatch, Input, Mirror, MirrorEvents, MirrorOptions } from './key-value.js';
+import type {
+  CallOptions,
+  Change,
+  ChangeBatch,
+  Input,
+  Mirror,
+  MirrorEvents,
+  MirrorOptions,
+  ReadOptions,
+} from './key-value.js';
 import {
   CALL_OPTION_NAMES,
+  resolveReadMode,
   TIMEOUT_MS_MAX,
   validateInteger,
   validateOptionNames,
@@ -32,17 +44,19 @@ import {
 } from './options.js';
 import { BOUNDS } from './range.js';
 import type { Scanner } from './reads/scan.js';
+import { WaitingCall } from './waiting-call.js';
 import { decodeCursor } from './watch/cursor.js';
 import type { ChangePoller } from './watch/poller.js';
 import type { Watcher } from './watch/watch.js';
 
-const OPTION_NAMES = [...BOUNDS, 'staleAfterMs', 'bytesMax', ...CALL_OPTION_NAMES];
+const OPTION_NAMES = [...BOUNDS, 'staleAfterMs', 'bytesMax', 'consistency', ...CALL_OPTION_NAMES];
 const EVENT_NAMES = ['change', 'stale', 'fresh'];
 const STALE_AFTER_MS = { default: 15_000, min: 300 };
 const BYTES_MAX_DEFAULT = 64 * MiB;
 /** The estimated memory of an entry and of an error, without the stored bytes. */
 const OVERHEAD_BYTES = { put: 200, invalid: 2 * KiB };
 const RELOAD_BACKOFF = { initialMs: 100, maxMs: 15_000 };
+const SYNC_RETRY_MS = 50;
 /** How often a mirror is confirmed within `staleAfterMs`, so that one failed attempt does not make it stale. */
 const CONFIRMATIONS_PER_PERIOD = 3;
 
@@ -91,7 +105,7 @@ type MirrorState =
   | { readonly type: 'opening'; readonly timer: Timer }
   /** The copy has all changes up to the cursor of `lastBatch`. */
   | { readonly type: 'following'; readonly lastBatch: ChangeBatch<unknown, unknown> }
-  /** The watch has failed or missed changes. Reads use the old copy until a new one is complete. */
+  /** The start was stale, or the watch has failed. Reads use the old copy until a new one is complete. */
   | { readonly type: 'reloading' | 'closed'; readonly reason: EraftError };
 
 export class WatchedMirror<K, V> implements Mirror<K, V> {
@@ -103,6 +117,11 @@ export class WatchedMirror<K, V> implements Mirror<K, V> {
   readonly #timeoutMs: number;
   readonly #events = new EventEmitter();
   readonly #closed = new AbortController();
+  /** The calls of `sync`, each of which waits for a confirmation that starts after it. */
+  readonly #syncCalls = new Map<WaitingCall, () => void>();
+  readonly #syncDeadlines: PendingCalls;
+  /** Ends the pause between two confirmations. */
+  #idle = new AbortController();
   #copy: RangeCopy<K, V>;
   #state: MirrorState;
   #confirmedAt = Number.NEGATIVE_INFINITY;
@@ -122,6 +141,7 @@ export class WatchedMirror<K, V> implements Mirror<K, V> {
     this.#staleAfterMs = staleAfterMs;
     this.#bytesMax = bytesMax;
     this.#timeoutMs = validateTimeout(options.timeoutMs, deps.timeoutMs);
+    this.#syncDeadlines = new PendingCalls(deps.keepAliveClock);
     this.#copy = new RangeCopy(codec);
     this.#state = this.#openingState();
   }
@@ -131,13 +151,14 @@ export class WatchedMirror<K, V> implements Mirror<K, V> {
     const signal = validateSignal(options);
     if (signal?.aborted) throw abortError(signal, /* outcome */ undefined);
     deps.lifecycle.assertOpen();
+    const startsStale = resolveReadMode(options as ReadOptions).consistency === CONSISTENCY.stale;
     const mirror = new WatchedMirror(deps, codec, options);
-    await mirror.#start(signal);
+    await mirror.#start(signal, startsStale);
     return mirror;
   }
 
   /** Resolves when the first copy is complete. */
-  async #start(signal: AbortSignal | undefined): Promise<void> {
+  async #start(signal: AbortSignal | undefined, startsStale: boolean): Promise<void> {
     const onClose = (): void => this.#end(closedError());
     this.#deps.lifecycle.addCloseHook(onClose);
     const removeListener = onAbort(signal, () => signal && this.#end(abortError(signal, /* outcome */ undefined)));
@@ -148,9 +169,51 @@ export class WatchedMirror<K, V> implements Mirror<K, V> {
         removeListener();
         reject(this.#closed.signal.reason);
       });
-      this.#watchUntilClosed().catch((error) => this.#end(error));
+      const watching = startsStale ? this.#loadStale().then(() => this.#watchUntilClosed()) : this.#watchUntilClosed();
+      watching.catch((error) => this.#end(error));
     });
     void this.#confirmUntilClosed();
+  }
+
+  async #loadStale(): Promise<void> {
+    const { signal } = this.#closed;
+    const read = {
+      consistency: 'stale',
+      minRevision: MIN_REVISION_CAUGHT_UP,
+      timeoutMs: TIMEOUT_MS_MAX,
+      signal,
+    } as const;
+    const options = { ...boundsOf(this.#range), ...read, skipCollections: true };
+    const problem = 'no replica that has ever caught up has answered';
+    this.#setState(this.#openingState(problem));
+    for await (const page of this.#deps.scanner.scan(RAW_ENTRIES, { ...options, keysOnly: false }).pages()) {
+      signal.throwIfAborted();
+      for (const { key, value, revision } of page) this.#copy.apply({ type: 'put', key, value, revision });
+      if (this.#copy.bytes > this.#bytesMax) throw this.#tooLargeError(this.#copy.bytes);
+      this.#setState(this.#openingState(problem));
+    }
+    const reason = new EraftError('ERAFT_UNAVAILABLE', 'no quorum has confirmed the mirror yet');
+    this.#setState({ type: 'reloading', reason });
+    this.#onOpened?.();
+  }
+
+  sync(options?: CallOptions): Promise<void> {
+    return new Promise((resolve, reject) => {
+      validateOptionNames('sync', options, CALL_OPTION_NAMES);
+      const [timeoutMs, signal] = [validateTimeout(options?.timeoutMs, this.#deps.timeoutMs), validateSignal(options)];
+      if (signal?.aborted) throw abortError(signal, /* outcome */ undefined);
+      this.#closed.signal.throwIfAborted();
+      const timeoutError = () => {
+        const cause = 'reason' in this.#state ? this.#state.reason : this.#confirmationError;
+        const message = `the mirror has not caught up within ${timeoutMs} ms: ${cause?.message ?? 'no quorum has answered'}`;
+        return new EraftError('ERAFT_READ_TIMEOUT', message, { cause });
+      };
+      const withdraw = (): undefined => void this.#syncCalls.delete(call);
+      const call = new WaitingCall(this.#deps.clock.now() + timeoutMs, reject, withdraw, timeoutError);
+      this.#syncCalls.set(call, resolve);
+      this.#syncDeadlines.add(call, signal);
+      this.#idle.abort();
+    });
   }
 
   get(key: Input<K>): V | undefined {
@@ -205,11 +268,13 @@ export class WatchedMirror<K, V> implements Mirror<K, V> {
 
   #end(reason: EraftError): void {
     this.#closed.abort(reason);
+    this.#idle.abort();
+    this.#syncDeadlines.cancelAll(() => reason);
     this.#setState({ type: 'closed', reason });
   }
 
-  #openingState(): MirrorState {
-    const message = `cannot load the mirror: no keys arrived for ${this.#timeoutMs} ms. Check the cluster with eraft status`;
+  #openingState(problem = 'no keys arrived'): MirrorState {
+    const message = `cannot load the mirror: ${problem} for ${this.#timeoutMs} ms. Check the cluster with eraft status`;
     const fail = (): void => this.#end(new EraftError('ERAFT_UNAVAILABLE', message));
     return { type: 'opening', timer: this.#deps.keepAliveClock.after(this.#timeoutMs, fail) };
   }
@@ -251,7 +316,8 @@ export class WatchedMirror<K, V> implements Mirror<K, V> {
         return await this.#watch();
       } catch (error) {
         if (this.#state.type === 'opening') throw error;
-        if (this.#state.type === 'following') failures = 0;
+        // A watch that found no quorum has already waited, and has loaded nothing.
+        if (this.#state.type === 'following' || (error as EraftError).code === 'ERAFT_UNAVAILABLE') failures = 0;
         lifecycle.assertOpen();
         this.#setState({ type: 'reloading', reason: error as EraftError });
       }
@@ -306,13 +372,23 @@ export class WatchedMirror<K, V> implements Mirror<K, V> {
     const intervalMs = this.#staleAfterMs / CONFIRMATIONS_PER_PERIOD;
     while (!signal.aborted) {
       const dueInMs = this.#confirmedAt + intervalMs - clock.now();
-      await sleepUnlessAborted(clock, Math.max(dueInMs, intervalMs / 10), signal);
-      if (this.#state.type !== 'following') continue;
-      const startedAt = clock.now();
-      const deadline = startedAt + this.#staleAfterMs - intervalMs;
-      if (!(await this.#tryConfirm(deadline))) continue;
-      this.#confirmedAt = Math.max(this.#confirmedAt, startedAt);
-      this.#reportStaleness();
+      this.#idle = new AbortController();
+      if (this.#syncCalls.size === 0)
+        await sleepUnlessAborted(clock, Math.max(dueInMs, intervalMs / 10), this.#idle.signal);
+      const [startedAt, syncCalls] = [clock.now(), [...this.#syncCalls]];
+      if (this.#state.type === 'following' && (await this.#tryConfirm(startedAt + this.#staleAfterMs - intervalMs)))
+        this.#onConfirmed(startedAt, syncCalls);
+      else if (this.#syncCalls.size > 0) await sleepUnlessAborted(clock, SYNC_RETRY_MS, signal);
+    }
+  }
+
+  #onConfirmed(startedAt: number, syncCalls: readonly [WaitingCall, () => void][]): void {
+    this.#confirmedAt = Math.max(this.#confirmedAt, startedAt);
+    this.#reportStaleness();
+    for (const [call, resolve] of syncCalls) {
+      if (!this.#syncCalls.delete(call)) continue;
+      this.#syncDeadlines.settle(call);
+      resolve();
     }
   }
 

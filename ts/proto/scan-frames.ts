@@ -8,6 +8,9 @@ import { u32At } from './integers.js';
 import { CONSISTENCY } from './read-batch.js';
 import { malformed, TableReader } from './table-reader.js';
 
+/** The lowest `minRevision`. It also excludes a replica that still lacks entries from before its node joined. */
+export const MIN_REVISION_CAUGHT_UP = 1;
+
 /**
  * The state from which a page is read. `none` is the current state. `open` also keeps that state as a read snapshot,
  * from which the later pages are read as `existing`.

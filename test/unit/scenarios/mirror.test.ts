@@ -197,3 +197,37 @@ test('a mirror is stale while a transaction whose coordinator is down has locked
     await harness.runUntil(() => !mirror.isStale, 'a fresh mirror');
   }
 });
+
+for (const splits of ['', 'm'])
+  test(`a stale mirror starts without a quorum after a crash, with the splits '${splits}'`, async () => {
+    await using harness = await ShardedHarness.open({ seed: 3, nodes: 3, splits });
+    const run = <T>(call: Promise<T>) => harness.runUntilDone(call);
+    for (const key of 'az') await run(harness.textKv.put(key, 'old'));
+    // The commit index is stored with the next entry, such as the confirmation of the service's previous mirror.
+    (await run(harness.textKv.mirror())).close();
+    await harness.runFor(3_000);
+    await harness.crash(1, 2, 3);
+    await harness.start(1);
+    await using mirror = await run(harness.textKv.mirror({ consistency: 'stale' }));
+    assert.deepEqual([mirror.isStale, [...mirror].join(' ')], [true, 'a,old z,old']);
+    await assert.rejects(run(mirror.sync({ timeoutMs: 500 })), { code: 'ERAFT_READ_TIMEOUT' });
+    await harness.start(2);
+    await run(harness.textKv.delete('a'));
+    await run(mirror.sync());
+    assert.deepEqual([mirror.isStale, [...mirror].join(' ')], [false, 'z,old']);
+  });
+
+test('sync waits for the writes of each of many callers, and fails once the mirror is closed', async () => {
+  await using harness = await ShardedHarness.open({ seed: 4, nodes: 3, splits: '5' });
+  const mirror = await harness.runUntilDone(harness.textKv.mirror());
+  const writeAndRead = async (_: unknown, i: number): Promise<void> => {
+    await harness.sleep(i);
+    await harness.textKv.put(String(i), 'v');
+    await mirror.sync();
+    assert.ok(mirror.has(String(i)));
+  };
+  await harness.runUntilDone(Promise.all(Array.from({ length: 200 }, writeAndRead)));
+  const pending = mirror.sync();
+  mirror.close();
+  for (const call of [pending, mirror.sync()]) await assert.rejects(call, { code: 'ERAFT_CLOSED' });
+});

@@ -1,7 +1,8 @@
+import { EraftError } from '../../base/errors.js';
 import { decodeCloseReadSnapshot, encodeCloseReadSnapshot } from '../../proto/connection-frames.js';
 import { encodeFrame, FRAME, frameBody } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
-import { decodeScanRequest } from '../../proto/scan-frames.js';
+import { decodeScanRequest, MIN_REVISION_CAUGHT_UP } from '../../proto/scan-frames.js';
 import { isSystemRequest } from '../../proto/system-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { InternalClient } from '../internal-client.js';
@@ -43,6 +44,8 @@ export class ScanHandler {
   handle(frame: Uint8Array, pending: PendingRequest, shard: LocalShard): void {
     const body = frameBody(frame);
     const { linearizable, minRevision, snapshot, redis } = decodeScanRequest(body);
+    if (!linearizable && minRevision === MIN_REVISION_CAUGHT_UP && this.#lacksOwnAdmission(shard))
+      throw new EraftError('ERAFT_UNAVAILABLE', 'this replica has not caught up since it joined. Retry later');
     shard.enableRetryIfBlocked(frame, pending);
     const usesExistingSnapshot = snapshot.type === 'existing';
     if (snapshot.type !== 'none') this.readSnapshots.trackScan(pending, snapshot, redis !== undefined);
@@ -65,6 +68,16 @@ export class ScanHandler {
       pending,
       forwardToLeader,
     );
+  }
+
+  /**
+   * A node that joins receives its configuration before the log that leads to it. An initial member that starts late has
+   * no directory id in the earlier configurations.
+   */
+  #lacksOwnAdmission({ replica }: LocalShard): boolean {
+    const { membership, nodeId } = this.#deps.cluster;
+    const { members } = membership.conf;
+    return replica.commitIndex < replica.confIndex || (members.size > 1 && members.get(nodeId)?.directoryId === null);
   }
 
   handleCloseSnapshot(frame: Uint8Array, pending: PendingRequest): void {
