@@ -209,6 +209,9 @@ export interface ScanOptions<K = Bytes, KeysOnly extends boolean = boolean> exte
   snapshot?: boolean;
 }
 
+/** Options for {@link KeyValue.count}. Give a range as in `scan`; without one, all keys of the handle are counted. */
+export interface CountOptions<K = Bytes> extends RangeOptions<K>, ReadOptions, Pick<ScanOptions<K>, 'snapshot'> {}
+
 /** The entries of a range, each of type `T`. See {@link KeyValue.scan}. */
 export interface Scan<T> extends AsyncIterable<T> {
   /** Yields the same entries in non-empty arrays, one for each response from the cluster. */
@@ -685,6 +688,15 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * for await (const { key, value } of kv.scan({ prefix: 'user/' })) console.log(key, value);
    */
   scan<KeysOnly extends boolean = false>(options?: ScanOptions<K, KeysOnly>): Scan<Scanned<T, KeysOnly>>;
+  /**
+   * Counts the keys of a range. It scans them without their values, so its time grows with their number.
+   *
+   * @param options - The range. Set `snapshot` for the count at one point in time. `timeoutMs` applies to each page.
+   * @throws {@link EraftError} as {@link KeyValue.scan} does.
+   * @example
+   * const users = await kv.count({ prefix: 'user/' });
+   */
+  count(options?: CountOptions<K>): Promise<number>;
   /**
    * Takes a snapshot of a range of keys, as of an instant during this call. Use it to scan the same state several
    * times; for a single scan, `scan({ snapshot: true })` is simpler. If the range spans several shards, their writes

@@ -21,6 +21,7 @@ import type {
   ClusterStatus,
   Codec,
   Condition,
+  CountOptions,
   Decoded,
   DeleteRangeOptions,
   ElectionOptions,
@@ -73,7 +74,7 @@ import {
   validateWriteOptions,
 } from './options.js';
 import { putAll } from './put-all.js';
-import { validateDeleteRange } from './range.js';
+import { BOUNDS, validateDeleteRange } from './range.js';
 import type { CachedReadBudget } from './reads/cached-read-budget.js';
 import { ReadCall, type ReadResultKind } from './reads/call.js';
 import type { ReadRouter } from './reads/router.js';
@@ -185,6 +186,16 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
 
   scan<KeysOnly extends boolean = false>(options?: ScanOptions<K, KeysOnly>): Scan<Scanned<Entry<K, V>, KeysOnly>> {
     return this.#services.scanner.scan(this.#codec, options);
+  }
+
+  async count(options?: CountOptions<K>): Promise<number> {
+    validateOptionNames('count', options, [...BOUNDS, 'snapshot', ...READ_OPTION_NAMES]);
+    let count = 0;
+    const onInvalid = (): void => void count++;
+    // Unlike a copy, this keeps inherited options, without which the range would be wider.
+    const scanOptions = Object.create(options ?? null, { keysOnly: { value: true }, onInvalid: { value: onInvalid } });
+    for await (const page of this.scan(scanOptions).pages()) count += page.length;
+    return count;
   }
 
   snapshot(options?: SnapshotOptions<K>): Promise<Snapshot<Entry<K, V>, K>> {

@@ -37,6 +37,7 @@ storeTest('every call that takes a range extends a partial tuple bound, but a cu
       return (await collect(snapshot.scan()).finally(snapshot.close)).length;
     },
     watch: async (range) => (await untilReady(kv.watch({ ...range, initial: true }))).length,
+    count: (range) => kv.count(range),
     mirror: async (range) => (await kv.mirror(range)).size,
     transaction: (range) => kv.transaction(async (tx) => (await collect(tx.scan(range))).length),
     condition: async (range, count) => ((await kv.transact([], { when: [{ ...range, count }] })).ok ? count : -1),

@@ -150,6 +150,12 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
     await machine1.run(program, /^9 milk\n10 tea\nTypeError\nERAFT_DECODE_FAILED\n$/);
   },
 
+  async 'docs/how-to/develop/indexes.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    const program = sandbox.programCommand(OPEN_STORE_PRELUDE, ...['saveUser', 'count'].map(takeSnippet));
+    await machine1.run(program, /^the address is taken\nada@example.com\n0\n$/);
+  },
+
   async 'docs/how-to/develop/change-a-schema.md'(sandbox, takeSnippet) {
     const machine1 = await sandbox.addMachine();
     const program = sandbox.programCommand(OPEN_STORE_PRELUDE, ...['newUsers', 'dropUnknownFields'].map(takeSnippet));
