@@ -5,6 +5,7 @@ import { LocalTransport } from '../client/local-transport.js';
 import type { KvNode, KvNodeEvents } from '../kv/kv-node.js';
 import type { KvService } from '../kv/service.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
+import type { StopSafety } from '../proto/replication.js';
 
 export interface NodeHandleEvents extends KvNodeEvents {
   /** This process has become the owner of a shared directory, and now runs the node. */
@@ -19,6 +20,17 @@ export type NodeState = Pick<KvService, 'nodeId' | 'clusterId' | 'leader' | 'rol
 /** Stands in for the state of a node in another thread or process, until that has reported it. */
 export const INITIAL_STATE: NodeState = { nodeId: 0, clusterId: undefined, leader: undefined, role: 'follower' };
 
+/** What a store can ask its node, wherever that runs. */
+export interface NodeReports {
+  metrics: MetricsSnapshot;
+  safeToStop: StopSafety;
+}
+export type ReportName = keyof NodeReports;
+
+export async function reportOf<Name extends ReportName>(node: KvNode, name: Name): Promise<NodeReports[Name]> {
+  return (name === 'metrics' ? node.metrics() : await node.service.safeToStop(node.id)) as NodeReports[Name];
+}
+
 export interface NodeHandle {
   readonly transport: LocalTransport;
   readonly events: EventEmitter<NodeHandleEvents>;
@@ -27,7 +39,7 @@ export interface NodeHandle {
   readonly node: KvNode | undefined;
   /** Resolves when the cluster has an id and a leader is known. Undefined means no timeout. */
   ready(timeoutMs: number | undefined): Promise<void>;
-  metrics(): Promise<MetricsSnapshot>;
+  report<Name extends ReportName>(name: Name): Promise<NodeReports[Name]>;
   close(): Promise<void>;
 }
 
@@ -43,7 +55,7 @@ export function localNodeHandle(node: KvNode): NodeHandle {
     state: node.service,
     node,
     ready: (timeoutMs) => node.ready(timeoutMs),
-    metrics: async () => node.metrics(),
+    report: (name) => reportOf(node, name),
     close: () => node.close(),
   };
 }

@@ -9,8 +9,7 @@ import { resolveTls } from '../kv/node-options.js';
 import type { CachedReads } from '../kv/reads/cached-reads.js';
 import type { CachedEntries } from '../kv/reads/entry-lookup.js';
 import type { CachedValue } from '../kv/reads/value-lookup.js';
-import type { MetricsSnapshot } from '../kv/status/metrics.js';
-import { localNodeHandle, type NodeHandle, type NodeState } from './node-handle.js';
+import { localNodeHandle, type NodeHandle, type NodeReports, type NodeState, type ReportName } from './node-handle.js';
 import { type NodeOptions, toKvNodeOptions } from './options.js';
 import { EmbeddedServer, type ServeDefaults, type ServeOptions, type ServerHandle } from './serve.js';
 import { SharedDirectory } from './shared/shared-directory.js';
@@ -88,8 +87,8 @@ export class LocalHost implements NodeHost {
     return this.#handle.ready(timeoutMs);
   }
 
-  metrics(): Promise<MetricsSnapshot> {
-    return this.#handle.metrics();
+  report<Name extends ReportName>(name: Name): Promise<NodeReports[Name]> {
+    return this.#handle.report(name);
   }
 
   async serve(options: ServeOptions): Promise<ServerHandle> {

@@ -18,6 +18,7 @@ import type { KvNodeOptions } from '../kv/kv-node.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
 import type { NodeRole } from '../kv/status/status.js';
 import { validateReadLeaseOption } from '../proto/read-lease-setting.js';
+import type { StopSafety } from '../proto/replication.js';
 import type { NodeHost } from './node-host.js';
 import { isClustered, type NodeOptions, validateNodeOptions } from './options.js';
 import type { RecoverOptions } from './recovery.js';
@@ -286,7 +287,21 @@ export class Store extends KeyValueClient {
    */
   async metrics(): Promise<MetricsSnapshot> {
     if (this.#isClosed) throw closedError();
-    return await keepAliveUntil(this.#host.metrics());
+    return await keepAliveUntil(this.#host.report('metrics'));
+  }
+
+  /**
+   * Asks all nodes whether every shard keeps a working quorum without this one, like `eraft node safe-to-stop`. The
+   * answer reserves nothing, so ask and stop one node at a time. A standalone store is never safe to stop.
+   *
+   * @throws {@link EraftError} as {@link Store.metrics} does.
+   * @example
+   * const verdict = await store.safeToStop();
+   * if (!verdict.safe) console.log(verdict.reason);
+   */
+  async safeToStop(): Promise<StopSafety> {
+    if (this.#isClosed) throw closedError();
+    return await keepAliveUntil(this.#host.report('safeToStop'));
   }
 
   /**

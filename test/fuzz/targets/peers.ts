@@ -280,7 +280,7 @@ export const PEERS: Target = {
   }),
   'ipc-stream': {
     // Two messages, each after a u32 length: a client frame, and a zero byte followed by JSON.
-    samples: [bufferOf('\x03\0\0\0abc\x16\0\0\0\0{"kind":"getMetrics"}')],
+    samples: [bufferOf('\x03\0\0\0abc\x15\0\0\0\0{"kind":"getReport"}')],
     ...streamDecoder(readIpcMessages),
     allowsUnsafeNumbers: true,
   },

@@ -9,9 +9,8 @@ import type { Socket } from 'node:net';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import { nextTick } from '../../base/timers.js';
-import type { MetricsSnapshot } from '../../kv/status/metrics.js';
 import { malformed } from '../../proto/table-reader.js';
-import type { NodeState } from '../node-handle.js';
+import type { NodeReports, NodeState, ReportName } from '../node-handle.js';
 
 /** The state of the owner's node, with its Raft term and whether it can serve requests. */
 export interface OwnerStatus extends NodeState {
@@ -30,10 +29,10 @@ export type IpcMessage =
    * the owner itself.
    */
   | { readonly kind: 'failed'; readonly error: SerializedError }
-  /** Sent to the owner, which responds with the metrics or with an error. */
-  | { readonly kind: 'getMetrics' }
-  | { readonly kind: 'metrics'; readonly metrics: MetricsSnapshot }
-  | { readonly kind: 'metricsError'; readonly error: SerializedError };
+  /** Sent to the owner, which responds with the report or with an error. */
+  | { readonly kind: 'getReport'; readonly name: ReportName }
+  | { readonly kind: 'report'; readonly name: ReportName; readonly report: NodeReports[ReportName] }
+  | { readonly kind: 'reportError'; readonly name: ReportName; readonly error: SerializedError };
 
 export type SerializedError = Pick<EraftError, 'code' | 'explanation'>;
 

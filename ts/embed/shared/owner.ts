@@ -13,6 +13,7 @@ import type { Requester } from '../../kv/requester.js';
 import { encodeError } from '../../proto/connection-frames.js';
 import { LAST_POINT_MS } from '../../proto/continuous-backup.js';
 import { PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, readFrameHeader } from '../../proto/frame.js';
+import { reportOf } from '../node-handle.js';
 import { IpcChannel, type IpcMessage, type OwnerStatus, type SerializedError } from './ipc-channel.js';
 import { listenOnSocketFile } from './socket-file.js';
 
@@ -169,10 +170,12 @@ class IpcConnection implements Requester {
   }
 
   #onControlMessage(controlMessage: IpcMessage): void {
-    if (controlMessage.kind !== 'getMetrics' || this.#caller === undefined) return;
+    if (controlMessage.kind !== 'getReport' || this.#caller === undefined) return;
     const rejection = this.#caller.authorize(() => [OBSERVE], controlMessage);
-    if (rejection === undefined) this.sendControl({ kind: 'metrics', metrics: this.#node.metrics() });
-    else this.sendControl({ kind: 'metricsError', error: serializeError(rejection) });
+    const { name } = controlMessage;
+    const refuse = (error: EraftError) => this.sendControl({ kind: 'reportError', name, error: serializeError(error) });
+    if (rejection !== undefined) refuse(rejection);
+    else reportOf(this.#node, name).then((report) => this.sendControl({ kind: 'report', name, report }), refuse);
   }
 }
 

@@ -22,9 +22,15 @@ import { closedError } from '../../client/call.js';
 import { CALL_DEFAULTS } from '../../client/key-value-client.js';
 import { type FrameService, LocalTransport } from '../../client/local-transport.js';
 import { KvNode, type KvNodeOptions } from '../../kv/kv-node.js';
-import type { MetricsSnapshot } from '../../kv/status/metrics.js';
 import { PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN } from '../../proto/frame.js';
-import { INITIAL_STATE, type NodeHandle, type NodeHandleEvents } from '../node-handle.js';
+import {
+  INITIAL_STATE,
+  type NodeHandle,
+  type NodeHandleEvents,
+  type NodeReports,
+  type ReportName,
+  reportOf,
+} from '../node-handle.js';
 import type { IpcMessage, OwnerStatus, SerializedError } from './ipc-channel.js';
 import { IpcClient } from './ipc-client.js';
 import { DirectoryOwner } from './owner.js';
@@ -50,7 +56,7 @@ export class SharedDirectory implements NodeHandle {
   /** The owner's latest status. `nodeId` is 0 until the first one arrives. */
   state: OwnerStatus = { ...INITIAL_STATE, term: 0, isReady: false };
   readonly #options: KvNodeOptions;
-  /** How long `metrics` waits for the owner's response. */
+  /** How long `report` waits for the owner's response. */
   readonly #timeoutMs: number;
   readonly #releaseKeepAlive: (() => void) | undefined;
   readonly #ownershipLoop: Promise<void>;
@@ -63,8 +69,8 @@ export class SharedDirectory implements NodeHandle {
   #isConnected = false;
   /** The error of the latest attempt to take the lock, if another process held it. */
   #lockError: EraftError | undefined;
-  /** The pending metrics request to the owner. Concurrent callers share it. */
-  #metricsRequest: { result?: MetricsSnapshot | EraftError } | undefined;
+  /** The pending requests to the owner. Concurrent callers share them. */
+  readonly #reportRequests = new Map<ReportName, { result?: NodeReports[ReportName] | EraftError }>();
   /** Set once the store has closed or failed. */
   #endReason: EraftError | undefined;
   #closing: Promise<void> | undefined;
@@ -106,15 +112,16 @@ export class SharedDirectory implements NodeHandle {
     throw new EraftError('ERAFT_UNAVAILABLE', `not ready after ${timeoutMs} ms: ${reason}`);
   }
 
-  async metrics(): Promise<MetricsSnapshot> {
-    if (this.node !== undefined) return this.node.metrics();
-    if (this.#metricsRequest === undefined) this.#ipcClient?.channel.sendControl({ kind: 'getMetrics' });
-    this.#metricsRequest ??= {};
-    const request = this.#metricsRequest;
-    await this.#waitFor(() => request.result !== undefined, this.#timeoutMs);
+  async report<Name extends ReportName>(name: Name): Promise<NodeReports[Name]> {
+    if (this.node !== undefined) return await reportOf(this.node, name);
+    if (!this.#reportRequests.has(name)) this.#ipcClient?.channel.sendControl({ kind: 'getReport', name });
+    const request = this.#reportRequests.get(name) ?? {};
+    this.#reportRequests.set(name, request);
+    await this.#waitFor(() => request.result !== undefined || this.node !== undefined, this.#timeoutMs);
+    if (this.node !== undefined) return await reportOf(this.node, name);
     const { result = this.#ownerUnavailableError() } = request;
     if (EraftError.is(result)) throw result;
-    return result;
+    return result as NodeReports[Name];
   }
 
   close(): Promise<void> {
@@ -198,7 +205,9 @@ export class SharedDirectory implements NodeHandle {
     const ipcClient = await connectToSocketFile(this.#options.dir, (socket) => {
       this.#ipcClient = new IpcClient(socket, (message, service) => this.#onMessage(message, service));
       if (this.#endReason !== undefined) this.#ipcClient.channel.close();
-      else if (this.#metricsRequest !== undefined) this.#ipcClient.channel.sendControl({ kind: 'getMetrics' });
+      else
+        for (const name of this.#reportRequests.keys())
+          this.#ipcClient.channel.sendControl({ kind: 'getReport', name });
       return this.#ipcClient;
     });
     const ownerResponded = (await ipcClient?.closed) === true;
@@ -211,8 +220,8 @@ export class SharedDirectory implements NodeHandle {
   #onMessage(message: IpcMessage, service: FrameService): void {
     if (this.#endReason !== undefined) return;
     if (message.kind === 'failed') this.#fail(deserializeError(message.error));
-    else if (message.kind === 'metrics') this.#completeMetricsRequest(message.metrics);
-    else if (message.kind === 'metricsError') this.#completeMetricsRequest(deserializeError(message.error));
+    else if (message.kind === 'report') this.#completeReport(message.name, message.report);
+    else if (message.kind === 'reportError') this.#completeReport(message.name, deserializeError(message.error));
     else if (message.kind === 'status') {
       const ownerError = this.#validateOwner(message);
       if (ownerError === undefined) this.#applyStatus(message.status, service);
@@ -253,18 +262,17 @@ export class SharedDirectory implements NodeHandle {
     if (!this.#isConnected) {
       this.#isConnected = true;
       this.transport.attach(service);
-      const { node } = this;
-      if (node !== undefined && this.#metricsRequest !== undefined) this.#completeMetricsRequest(node.metrics());
-      if (node !== undefined) emitSafely(this.events, 'takeover');
+      if (this.node !== undefined) emitSafely(this.events, 'takeover');
     }
     if (!isDeepStrictEqual(leader, previous.leader)) emitSafely(this.events, 'leader', leader);
     if (status.role !== previous.role || status.term !== previous.term)
       emitSafely(this.events, 'state', status.role, status.term);
   }
 
-  #completeMetricsRequest(result: MetricsSnapshot | EraftError): void {
-    if (this.#metricsRequest !== undefined) this.#metricsRequest.result = result;
-    this.#metricsRequest = undefined;
+  #completeReport(name: ReportName, result: NodeReports[ReportName] | EraftError): void {
+    const request = this.#reportRequests.get(name);
+    if (request !== undefined) request.result = result;
+    this.#reportRequests.delete(name);
   }
 
   #fail(error: EraftError): void {

@@ -25,7 +25,7 @@ export class HostRelay {
     const methods: HostMethods = {
       open: () => this.#open(),
       ready: (timeoutMs) => withState(this.#host.ready(timeoutMs)),
-      metrics: () => withState(this.#host.metrics()),
+      report: (name) => withState(this.#host.report(name)),
       serve: (options) => withState(this.#serve(options)),
       closeServer: () => withState(this.#server?.close() ?? Promise.resolve()),
       close: () => withState(this.#host.close()),

@@ -1,9 +1,8 @@
 // What the application's thread and the worker that runs its node can call on each other (ts/threads/link.ts).
 import type { EraftError } from '../../base/errors.js';
 import type { ReadRoutes } from '../../kv/reads/read-routes.js';
-import type { MetricsSnapshot } from '../../kv/status/metrics.js';
 import type { TraceMethods } from '../../threads/trace-relay.js';
-import type { NodeHandleEvents, NodeState } from '../node-handle.js';
+import type { NodeHandleEvents, NodeReports, NodeState, ReportName } from '../node-handle.js';
 import type { HostOptions } from '../node-host.js';
 import type { ServeOptions, ServerHandle } from '../serve.js';
 
@@ -19,7 +18,7 @@ export interface WorkerData {
 export interface HostMethods {
   open(): Promise<void>;
   ready(timeoutMs: number | undefined): Promise<void>;
-  metrics(): Promise<MetricsSnapshot>;
+  report(name: ReportName): Promise<NodeReports[ReportName]>;
   serve(options: ServeOptions): Promise<Pick<ServerHandle, 'address' | 'redisAddress'>>;
   closeServer(): Promise<void>;
   close(): Promise<void>;

@@ -12,13 +12,12 @@ import { closedError } from '../../client/call.js';
 import { LocalTransport } from '../../client/local-transport.js';
 import type { CachedEntries } from '../../kv/reads/entry-lookup.js';
 import type { CachedValue } from '../../kv/reads/value-lookup.js';
-import type { MetricsSnapshot } from '../../kv/status/metrics.js';
 import { createReadSlots, DirectReads } from '../../threads/direct-reads.js';
 import { createLinkMemory, ThreadLink } from '../../threads/link.js';
 import { serialize } from '../../threads/serialize.js';
 import { spawnWorker } from '../../threads/spawn.js';
 import { receiveTraces } from '../../threads/trace-relay.js';
-import { INITIAL_STATE, type NodeHandleEvents } from '../node-handle.js';
+import { INITIAL_STATE, type NodeHandleEvents, type NodeReports, type ReportName } from '../node-handle.js';
 import type { HostOptions, NodeHost } from '../node-host.js';
 import { isClustered } from '../options.js';
 import type { ServeOptions, ServerHandle } from '../serve.js';
@@ -107,8 +106,8 @@ export class WorkerHost implements NodeHost {
     return this.#link.call('ready', timeoutMs);
   }
 
-  metrics(): Promise<MetricsSnapshot> {
-    return this.#link.call('metrics');
+  report<Name extends ReportName>(name: Name): Promise<NodeReports[Name]> {
+    return this.#link.call('report', name) as Promise<NodeReports[Name]>;
   }
 
   async serve(options: ServeOptions): Promise<ServerHandle> {
