@@ -25,6 +25,7 @@ const BUNDLES = {
     // `assert` is the only module that the library requires.
     banner: { js: "import nodeAssert from 'node:assert';\nconst require = () => nodeAssert;" },
   },
+  cbor: { ...FOR_NODE, entryPoints: ['ts/client/cbor-library.ts'] },
   s3: { ...FOR_NODE, ...FOR_S3_SDK, entryPoints: ['ts/backup/target/s3-sdk.ts'] },
   commonjs: { ...FOR_NODE, ...FOR_S3_SDK, ...COMMONJS_BUNDLE },
   // Each library has its own file, so that a command loads only those that it uses.

@@ -54,7 +54,7 @@ const CHUNK_ROOTS = [
 const SEPARATE_FILES = [
   /\.d\.ts$/,
   // The bundles of other packages, which end with their licences.
-  /^(cli\/libraries\/.*|backup\/target\/s3-sdk|client\/tuple-layer)\.js$/,
+  /^(cli\/libraries\/.*|backup\/target\/s3-sdk|client\/(tuple-layer|cbor-library))\.js$/,
   /^console\/(console|bench-report|index|icon)\.\w+$/,
   /^base\/package-files\.js$/,
   // The tests of upgrades replace it.

@@ -2,6 +2,7 @@
 import { types } from 'node:util';
 import type { TupleItem } from 'fdb-tuple';
 import { assertBytes, type OwnedBytes, typeName } from '../base/bytes.js';
+import * as cbor from './cbor-library.js';
 import type { Codec, Encoding, EncodingName, Schema, Tuple } from './key-value.js';
 import { keepStrippedFields } from './stripped-fields.js';
 import { pack, unpack } from './tuple-layer.js';
@@ -20,8 +21,8 @@ export const UTF8_CODEC: Codec<string> = {
 
 // JSON.
 
-export const JSON_CODEC: Codec<unknown> & { readonly isJson: true } = {
-  isJson: true,
+export const JSON_CODEC: Codec<unknown> & { readonly unorderedFormat: string } = {
+  unorderedFormat: 'JSON',
   encode: (value) => stringify(value, /* allowsToJson */ false),
   decode: (bytes) => parseExactly(STRICT_UTF8.decode(bytes)),
 };
@@ -39,27 +40,52 @@ function parseExactly(text: string): unknown {
 
 /** Like `JSON.stringify`, but throws a TypeError where that function would silently change or drop data. */
 function stringify(value: unknown, allowsToJson: boolean): string {
-  const text = JSON.stringify(value); // This call rejects cycles, so the search below ends.
-  const problem = findNonJson(value, allowsToJson);
-  if (problem !== undefined) throw new TypeError(`$${problem}, which JSON cannot preserve; convert it first`);
-  return text;
+  const text = stringifyUnlessBigInt(value); // This call rejects cycles, so the search below ends.
+  const problem = findUnsupported(value, (part) => isJsonScalar(part) || (allowsToJson && hasToJson(part)));
+  if (problem === undefined) return text ?? JSON.stringify(value);
+  const advice = isCborScalar(problem.part) ? 'convert it first, or use codecs.cbor()' : 'convert it first';
+  throw new TypeError(`${describePart(problem)}, which JSON cannot preserve; ${advice}`);
 }
 
-/** Returns the path and type of the first part of `value` that would not survive a round trip through JSON. */
-function findNonJson(value: unknown, allowsToJson: boolean): string | undefined {
-  if (value === null || typeof value === 'string' || typeof value === 'boolean') return undefined;
-  if (typeof value === 'number') return Number.isFinite(value) ? undefined : ` is ${value}`;
-  const hasToJson = typeof (value as { toJSON?: unknown } | undefined)?.toJSON === 'function';
-  if (hasToJson && allowsToJson) return undefined;
+/** Returns undefined for a value with a `bigint`, so that the caller can say where it is. */
+function stringifyUnlessBigInt(value: unknown): string | undefined {
+  try {
+    return JSON.stringify(value);
+  } catch (error) {
+    if (/BigInt/.test(String(error))) return undefined;
+    throw error;
+  }
+}
+
+function isJsonScalar(value: unknown): boolean {
+  return value === null || typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value);
+}
+
+function hasToJson(value: unknown): boolean {
+  return typeof (value as { toJSON?: unknown } | undefined)?.toJSON === 'function';
+}
+
+interface UnsupportedPart {
+  readonly path: string;
+  readonly part: unknown;
+}
+
+/** Returns the first part of `value` that is neither a scalar, an array nor a plain object. */
+function findUnsupported(value: unknown, isScalar: (part: unknown) => boolean): UnsupportedPart | undefined {
+  if (isScalar(value)) return undefined;
   const isArray = Array.isArray(value);
-  if (hasToJson || !(isArray || isPlainObject(value))) return ` has the type ${typeName(value)}`;
+  if (hasToJson(value) || !(isArray || isPlainObject(value))) return { path: '', part: value };
   for (const name of isArray ? value.keys() : Object.keys(value as object)) {
     const member = (value as Record<string | number, unknown>)[name];
     // An undefined property is omitted, and is therefore read as undefined again.
-    const problem = member === undefined && !isArray ? undefined : findNonJson(member, allowsToJson);
-    if (problem !== undefined) return `.${name}${problem}`;
+    const problem = member === undefined && !isArray ? undefined : findUnsupported(member, isScalar);
+    if (problem !== undefined) return { ...problem, path: `.${name}${problem.path}` };
   }
   return undefined;
+}
+
+function describePart({ path, part }: UnsupportedPart): string {
+  return typeof part === 'number' ? `$${path} is ${part}` : `$${path} has the type ${typeName(part)}`;
 }
 
 /** Also accepts the plain objects of another realm, such as a test runner's. */
@@ -93,6 +119,51 @@ interface SchemaIssue {
 
 function formatIssue({ message, path = [] }: SchemaIssue): string {
   return `${['$', ...path.map((part) => String(typeof part === 'object' ? part.key : part))].join('.')}: ${message}`;
+}
+
+// CBOR.
+
+const CBOR_ENCODING = {
+  ...cbor.rfc8949EncodeOptions,
+  ignoreUndefinedProperties: true,
+  typeEncoders: {
+    bigint: cbor.structBigIntEncoder,
+    Date: cbor.dateEncoder,
+    string(text: string): null {
+      if (/\p{Surrogate}/u.test(text))
+        throw new TypeError('a string has an unpaired surrogate, which UTF-8 cannot preserve');
+      return null; // The library encodes it.
+    },
+  },
+};
+
+const CBOR_DECODING = {
+  rejectDuplicateMapKeys: true,
+  rejectInvalidUtf8: true,
+  tags: { 1: decodeCborDate, 2: cbor.bigIntDecoder, 3: cbor.bigNegIntDecoder },
+};
+
+const CBOR_CODEC: Codec<unknown> & { readonly unorderedFormat: string } = {
+  unorderedFormat: 'CBOR',
+  encode(value) {
+    const bytes = cbor.encode(value, CBOR_ENCODING); // This call rejects cycles, so the search below ends.
+    const problem = findUnsupported(value, isCborScalar);
+    if (problem === undefined) return bytes;
+    throw new TypeError(`${describePart(problem)}, which this codec cannot preserve; convert it first`);
+  },
+  decode: (bytes) => cbor.decode(bytes, CBOR_DECODING),
+};
+
+function isCborScalar(value: unknown): boolean {
+  if (isJsonScalar(value) || typeof value === 'number' || typeof value === 'bigint') return true;
+  return types.isDate(value) || types.isUint8Array(value);
+}
+
+/** The library's own decoder truncates, which makes some dates a millisecond earlier. */
+function decodeCborDate(readContent: () => unknown): Date {
+  const seconds = readContent();
+  if (typeof seconds !== 'number') throw new TypeError('a date is not a number of seconds');
+  return new Date(Math.trunc(seconds) * 1_000 + Math.round((seconds % 1) * 1_000));
 }
 
 // Tuples.
@@ -177,6 +248,19 @@ export const codecs = {
     return Object.defineProperty(codec, 'keepStrippedFields', {
       value: (stored: Uint8Array, next: string) => keepStrippedFields(STRICT_UTF8.decode(stored), next, normalize),
     });
+  },
+
+  /**
+   * Stores what JSON can, and also any number, `Date`, `bigint` and `Uint8Array`. A write of anything else, such as a
+   * `Map`, rejects with a `TypeError`. `T` is checked only by the compiler.
+   *
+   * The format is CBOR with the deterministic encoding of [RFC 8949](https://www.rfc-editor.org/rfc/rfc8949#section-4.2.1),
+   * so equal values have equal bytes. Safe integers are integers, and other numbers are floats. A `bigint` always has tag
+   * 2 or 3, and a `Date` is a float with tag 1. Undefined properties are omitted, the order of properties is lost,
+   * and -0 becomes 0.
+   */
+  cbor<T = unknown>(): Codec<T> {
+    return CBOR_CODEC as Codec<T>;
   },
 
   /**

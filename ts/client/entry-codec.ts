@@ -30,8 +30,10 @@ export class EntryCodec<K, V> {
   readonly #hasUnstructuredValues: boolean;
 
   constructor(keys: Codec<K>, values: Codec<V>, namespace: Bytes = '') {
-    if ('isJson' in keys)
-      throw new TypeError("JSON cannot encode keys, because it does not preserve their order; use 'tuple' or 'utf8'");
+    if ('unorderedFormat' in keys)
+      throw new TypeError(
+        `${keys.unorderedFormat} cannot encode keys, because it does not preserve their order; use 'tuple' or 'utf8'`,
+      );
     this.#keys = keys;
     this.#values = values;
     this.namespace = namespace;

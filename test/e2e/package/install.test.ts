@@ -222,6 +222,7 @@ describe('the installed release packages', () => {
       'cli/libraries/smol-toml.js': ['smol-toml'],
       'cli/libraries/x509.js': ['@peculiar/x509', 'asn1js', 'reflect-metadata'],
       'backup/target/s3-sdk.js': ['@aws-sdk/client-s3', '@smithy/core', 'https-proxy-agent'],
+      'client/cbor-library.js': ['cborg'],
       'client/tuple-layer.js': ['fdb-tuple'],
       'console/console.js': ['preact', 'uplot'],
     };

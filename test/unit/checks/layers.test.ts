@@ -309,11 +309,14 @@ for (const [entry, ...unneeded] of [
   });
 }
 
-test('eraft and its node statically load no package except two codecs, and do not load node:tls', () => {
+test('eraft and its node statically load no package except three codecs, and do not load node:tls', () => {
   const reached = new Set([...staticImportsOf('ts/index.ts'), ...staticImportsOf('ts/embed/node-host.ts')]);
   assert.deepEqual([...reached].filter((name) => !/^(ts\/|node:)/.test(name)).sort(), [
     '#require-addon',
-    'fdb-tuple', // The build inlines it.
+    // The build inlines the next three.
+    'cborg',
+    'cborg/taglib',
+    'fdb-tuple',
     'flatbuffers',
   ]);
   assert.ok(!reached.has('node:tls'), 'node:tls must be loaded only when TLS is used');

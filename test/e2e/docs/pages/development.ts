@@ -146,8 +146,11 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
 
   async 'docs/how-to/develop/typed-data.md'(sandbox, takeSnippet) {
     const machine1 = await sandbox.addMachine();
-    const program = sandbox.programCommand(OPEN_STORE_PRELUDE, ...['Order', 'parsePrice', 'node:v8'].map(takeSnippet));
-    await machine1.run(program, /^9 milk\n10 tea\nTypeError\nERAFT_DECODE_FAILED\n$/);
+    const program = sandbox.programCommand(
+      OPEN_STORE_PRELUDE,
+      ...['Order', 'cbor', 'parsePrice', 'urlCodec'].map(takeSnippet),
+    );
+    await machine1.run(program, /^9 milk\n10 tea\n450n\nTypeError\nERAFT_DECODE_FAILED\n$/);
   },
 
   async 'docs/how-to/develop/indexes.md'(sandbox, takeSnippet) {
