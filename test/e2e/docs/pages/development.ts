@@ -282,6 +282,29 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
     await machine1.run(takeSnippet('lock/release'), /"released":true/);
   },
 
+  async 'docs/how-to/operate/state-machine.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    await machine1.run('cp node_modules/eraft/examples/sqlite/* .');
+    await machine1.run(takeSnippet('node --test'), /pass 2/);
+    const command = takeSnippet('main.mjs 1');
+    const start = (id: number) => machine1.start(command.replace('1', `${id}`), /is ready/);
+    const firstRun = await Promise.all([1, 2, 3].map(start));
+    const add = takeSnippet('change=5');
+    await machine1.run(add, /"count":5}/);
+    await stopAll(firstRun);
+    const [one, two, three] = await Promise.all([start(1), start(2), start(3)]);
+    await machine1.run(add, /"count":10}/);
+    await machine1.run(takeSnippet('/snapshot'), /done/);
+    const four = await machine1.start(takeSnippet('main.mjs 4'), /is ready/);
+    await three.stop('KILL');
+    await machine1.run(takeSnippet('/replace'), /"id":4,[^}]*"voter"/);
+    await machine1.run(takeSnippet('8094/stock'), /^10$/m);
+    await stopAll([one, two, four]);
+    await machine1.run(sandbox.programCommand(takeSnippet('recover(')));
+    await start(1);
+    await machine1.run(add, /"count":15}/);
+  },
+
   async 'examples/ledger/README.md'(sandbox, takeSnippet) {
     const machine1 = await sandbox.addMachine();
     await machine1.run('cp -r node_modules/eraft/examples/ledger . && cd ledger');
