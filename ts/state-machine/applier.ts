@@ -3,7 +3,6 @@ import type { Bytes } from '../base/bytes.js';
 import type { Clock } from '../base/clock.js';
 import { EraftError, errorMessage } from '../base/errors.js';
 import { DEBUG_ASSERTIONS, invariant } from '../base/invariant.js';
-import { queueMicrotask } from '../base/timers.js';
 import type { ApplyPacer } from './apply-pacer.js';
 import { decodeBatch, type JournalBatch } from './batch.js';
 import { type JournalPoint, type JournalSnapshot, type JournalStore, NO_SNAPSHOT } from './journal-store.js';
@@ -50,7 +49,8 @@ export class JournalApplier {
   #currentBatch: { onEnd?: () => void } | null = null;
   #isStateValid = false;
   #isStopped = false;
-  #isRunning = false;
+  /** The loop that restores and applies, while it runs. */
+  #running: Promise<void> | null = null;
   /** True if the local store may have batches that `#run` has not seen yet. */
   #needsPoll = false;
   /** Settles when the snapshot in progress has been read from the state machine. Null if there is none. */
@@ -75,13 +75,24 @@ export class JournalApplier {
   /** Schedules a check of the local store for new batches. */
   wake(): void {
     this.#needsPoll = true;
-    if (this.#isRunning) return;
-    this.#isRunning = true;
-    queueMicrotask(() => void this.#run());
+    this.#running ??= Promise.resolve().then(() => this.#run());
   }
 
   stop(): void {
     this.#isStopped = true;
+  }
+
+  /** After `stop`, resolves when the state machine's `restore` and `snapshot` have ended. */
+  async whenIdle(): Promise<void> {
+    await Promise.all([this.#running, this.#activeSnapshot]);
+  }
+
+  async *#untilStopped<T>(pieces: Iterable<T> | AsyncIterable<T>, onEnd?: () => void): AsyncGenerator<T> {
+    for await (const piece of pieces) {
+      if (this.#isStopped) throw new EraftError('ERAFT_CLOSED', 'the replicated state machine has stopped');
+      yield piece;
+    }
+    onEnd?.();
   }
 
   /**
@@ -105,7 +116,7 @@ export class JournalApplier {
     const pieces = snapshotChecked(this.#machine);
     // Strings are immutable, so no later command can change a copy of the array.
     if (isArrayOfStrings(pieces)) return await consume([...pieces], this.#applied);
-    const consumed = consume(pieces, this.#applied);
+    const consumed = consume(this.#untilStopped(pieces), this.#applied);
     const onSettled = (): void => {
       this.#activeSnapshot = null;
     };
@@ -125,7 +136,7 @@ export class JournalApplier {
         else this.#fail(error);
       }
     }
-    this.#isRunning = false;
+    this.#running = null;
   }
 
   async #applyNewBatches(): Promise<void> {
@@ -199,6 +210,7 @@ export class JournalApplier {
   async #restore(): Promise<void> {
     await this.#activeSnapshot;
     const snapshot = await this.#journalStore.readCurrentSnapshot('stale');
+    if (this.#isStopped) return;
     if (snapshot.id !== NO_SNAPSHOT.id) await this.#loadSnapshot(snapshot);
     this.#applied = snapshot;
     this.#isStateValid = true;
@@ -211,7 +223,8 @@ export class JournalApplier {
    */
   async #loadSnapshot(snapshot: JournalSnapshot): Promise<void> {
     let firstError: unknown;
-    const pieces = unpackPieces(
+    let hasReadAll = false;
+    const unpacked = unpackPieces(
       (async function* (chunks) {
         try {
           yield* chunks;
@@ -222,10 +235,13 @@ export class JournalApplier {
       })(this.#journalStore.chunks(snapshot)),
       snapshot.bytes,
     );
+    const pieces = this.#untilStopped(unpacked, () => {
+      hasReadAll = true;
+    });
     try {
       await this.#machine.restore(pieces);
-      if ((await pieces.next()).done !== true)
-        throw new TypeError('restore returned before it had read all snapshot pieces');
+      await pieces.next();
+      if (!hasReadAll) throw new TypeError('restore returned before it had read all snapshot pieces');
     } catch (cause) {
       firstError ??= cannotApplyError('restore its snapshot', cause);
     }

@@ -1,6 +1,7 @@
 import { EventEmitter } from 'node:events';
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
+import { queueMicrotask } from '../base/timers.js';
 import { emitSafely } from '../base/user-callbacks.js';
 import type { KvNode } from '../kv/kv-node.js';
 import type { NodeRole } from '../kv/status/status.js';
@@ -23,6 +24,7 @@ export class AnnouncedLeadership {
   readonly #clock: Clock;
   readonly #catchUp: (signal: AbortSignal) => Promise<void>;
   #term = 0;
+  #roleSinceStop: NodeRole | undefined;
   /** Present while Raft's role is leader. */
   #elected: LeaderTerm | undefined;
   #announced: { readonly role?: NodeRole; readonly term?: number; readonly leaderId?: number | undefined } = {};
@@ -41,12 +43,18 @@ export class AnnouncedLeadership {
   }
 
   get role(): NodeRole {
-    return this.isPending ? 'candidate' : this.#node.service.role;
+    return this.#roleSinceStop ?? (this.isPending ? 'candidate' : this.#node.service.role);
   }
 
   get leader(): { readonly id: number } | undefined {
     const { leader } = this.#node.service;
-    return leader === undefined || this.isPending ? undefined : { id: leader.id };
+    return leader === undefined || this.isPending || this.#roleSinceStop !== undefined ? undefined : { id: leader.id };
+  }
+
+  /** Ends the application's leadership, even if Raft finds no successor. */
+  stop(role: 'follower' | 'failed'): void {
+    this.#roleSinceStop ??= role;
+    queueMicrotask(() => this.#announce()); // A listener may call `close`.
   }
 
   #onState(role: NodeRole, term: number): void {

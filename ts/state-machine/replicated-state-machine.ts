@@ -349,6 +349,9 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
    * Waits for pending calls, transfers leadership if this node leads, and stops the node. The data directory can then
    * be opened again. It is safe to call this more than once.
    *
+   * A running `snapshot` or `restore` of the state machine is ended at its next piece, and awaited for up to another
+   * `timeoutMs`, so that you can close its files afterwards.
+   *
    * @param options.timeoutMs - How long to wait for pending calls before they are rejected, in milliseconds. Default:
    *   the `timeoutMs` given to `open`, or 5,000.
    * @example

@@ -152,15 +152,21 @@ export class StateMachineRuntime {
     this.#createRejection ??= (outcome) =>
       new EraftError('ERAFT_CLOSED', 'the replicated state machine is closed. Open a new one', { outcome });
     this.#proposer.flush();
-    await new Promise<void>((resolve) => {
-      const timer = this.#options.keepAliveClock.after(timeoutMs, resolve);
-      const calls = this.#calls.promises;
-      void Promise.allSettled(calls).then(() => resolve(timer.cancel()));
-    });
+    this.leadership.stop('follower');
+    await this.#waitAtMost(timeoutMs, Promise.allSettled(this.#calls.promises));
     this.#applier.stop();
     this.#waiters.rejectAll(this.#createRejection);
     // The wait is over, so reject the store's remaining calls at once.
     await this.journalStore.close({ timeoutMs: 1 });
+    // The application may close its database next.
+    await this.#waitAtMost(timeoutMs, this.#applier.whenIdle());
+  }
+
+  #waitAtMost(timeoutMs: number, event: Promise<unknown>): Promise<void> {
+    return new Promise((resolve) => {
+      const timer = this.#options.keepAliveClock.after(timeoutMs, resolve);
+      void event.then(() => resolve(timer.cancel()));
+    });
   }
 
   // SAFETY: linearizable queries, on any node.
@@ -205,6 +211,7 @@ export class StateMachineRuntime {
     this.#rebuilding?.reject(error);
     this.#waiters.rejectAll(this.#createRejection);
     this.#transport.end(this.#createRejection(undefined));
+    this.leadership.stop('failed');
     this.#options.onFailed(this.#createRejection(undefined));
   }
 }

@@ -127,10 +127,14 @@ export function applyChecked(
 /**
  * Calls `machine.snapshot`, and passes on any error that it throws.
  *
- * @throws TypeError if it returns a single piece instead of an iterable of pieces.
+ * @throws TypeError unless it returns an iterable of pieces.
  */
 export function snapshotChecked(machine: StateMachine): Iterable<Bytes> | AsyncIterable<Bytes> {
   const pieces = machine.snapshot();
+  if (!(Symbol.iterator in Object(pieces) || Symbol.asyncIterator in Object(pieces))) {
+    Promise.resolve(pieces).catch(() => undefined); // avoid an unhandled rejection if `snapshot` is async
+    throw new TypeError('snapshot must return an iterable of pieces. To use await, declare it as async *snapshot()');
+  }
   if (typeof pieces !== 'string' && !ArrayBuffer.isView(pieces)) return pieces;
   throw new TypeError('snapshot must return an iterable of pieces. Wrap a single piece in an array: [piece]');
 }
