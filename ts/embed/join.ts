@@ -129,7 +129,7 @@ async function sendPeerJoinRequest(address: string, { request, tls, token }: Joi
   const frame = encodeMembersRequest({ type: 'join', ...request }, token);
   writeFrameHeader(frame, /* offset */ 0, FRAME.members, META_GROUP, /* requestId */ 1, JOIN_TIMEOUT_MS);
   const response = await sendJoinRequest(address, frame, JOIN_TIMEOUT_MS, tls).catch((error: unknown) => {
-    if (EraftError.is(error) && (error.code === 'ERAFT_TLS' || error.code === 'ERAFT_VERSION')) throw error;
+    if (EraftError.is(error) && ['ERAFT_TLS', 'ERAFT_VERSION', 'ERAFT_UNAVAILABLE'].includes(error.code)) throw error;
     return null;
   });
   if (response === null) return null;

@@ -1,5 +1,5 @@
 import { connect } from 'node:net';
-import { sharedLookup } from '../base/dns.js';
+import { sharedLookup, trackConnectStep } from '../base/dns.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import { clearTimeout, setTimeout } from '../base/timers.js';
@@ -15,7 +15,8 @@ import { TcpConnection } from './tcp-connection.js';
  *
  * @param request - A complete frame of the client protocol.
  * @returns The response, as a frame of the client protocol.
- * @throws Error (as a rejection) if no eraft node responds at `address`, or EraftError `ERAFT_TLS` if TLS fails.
+ * @throws Error (as a rejection) if no eraft node responds at `address`, or EraftError `ERAFT_TLS` if TLS fails, or
+ *   `ERAFT_UNAVAILABLE` on timeout.
  */
 export function sendJoinRequest(
   address: string,
@@ -50,7 +51,11 @@ export function sendJoinRequest(
       connection.send(encodePeerFrame(PEER_FRAME.joinRequest, request), /* tail */ []);
       connection.flush();
     });
-    const timeout = setTimeout(() => connection.close('timed out waiting for a response'), timeoutMs);
+    const connectStep = trackConnectStep(socket, target.host);
+    const timeout = setTimeout(() => {
+      reject(new EraftError('ERAFT_UNAVAILABLE', `${address}: the join timed out waiting for ${connectStep()}`));
+      connection.close('timed out');
+    }, timeoutMs);
     socket.once('close', () => clearTimeout(timeout));
   });
 }
