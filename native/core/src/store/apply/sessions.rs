@@ -84,7 +84,7 @@ pub(in crate::store) struct AppliedBatch {
     pub location: ResultLocation,
 }
 
-/// Identifies the restricted user who registered a session. `None` for everyone else.
+/// Identifies the user who registered a session. `None` for everyone else.
 type Owner = Option<u64>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
