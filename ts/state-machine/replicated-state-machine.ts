@@ -158,9 +158,9 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
     });
     const instance = new ReplicatedStateMachine<Result, Query, QueryResult>(node, options, timeoutMs);
     const { rebuilt } = instance.#runtime;
-    // Do not wait for the rebuild while the cluster has not bootstrapped, and so has no id. There is nothing to rebuild
+    // Do not wait for the rebuild while the cluster has committed nothing. There is nothing to rebuild
     // yet, and the caller may open the other nodes only after this call returns.
-    const isAwaitingPeers = node.clusterId === undefined && Object.keys(options.peers ?? {}).length > 1;
+    const isAwaitingPeers = node.metrics().commitIndex === 0 && Object.keys(options.peers ?? {}).length > 1;
     try {
       if (isAwaitingPeers)
         rebuilt.catch(() => undefined); // reported through the 'failed' event

@@ -36,6 +36,7 @@ import type { ProposeOptions, QueryOptions, StateMachine } from './state-machine
 
 const PROPOSE_OPTION_NAMES = ['useReserve', ...CALL_OPTION_NAMES];
 const QUERY_OPTION_NAMES = ['consistency', ...CALL_OPTION_NAMES];
+const REPLAY_POLL_MS = 10;
 const CALLS_MAX = 131_072;
 /** Commands may use this share of the disk reserve. The rest is for the snapshot that replaces them. */
 const COMMANDS_SHARE_OF_RESERVE = 1 / 4;
@@ -107,6 +108,17 @@ export class StateMachineRuntime {
     events.on('caughtUp', () => this.#rebuilding?.resolve());
     events.on('failed', (error) => this.#fail(error));
     node.events.on('failed', (error) => this.#fail(error));
+    this.#startApplying(node, node.metrics().commitIndex);
+  }
+
+  /** After a crash, the store has the whole journal only once it has applied its log up to `commitIndex`. */
+  #startApplying(node: KvNode, commitIndex: number): void {
+    if (this.#createRejection !== null) return;
+    const { appliedIndex, diskFull, storeDamaged } = node.metrics();
+    if (appliedIndex < commitIndex && !diskFull && !storeDamaged) {
+      this.#options.clock.after(REPLAY_POLL_MS, () => this.#startApplying(node, commitIndex));
+      return;
+    }
     // Make the store apply committed entries without delay, and wake the applier each time that it has.
     node.applyEagerly(() => this.#applier.wake());
     this.#applier.wake();

@@ -61,6 +61,10 @@ test('when nodes are killed under load, singly or together, no acknowledged comm
     );
   }
   await children.stop(IDS);
+  // Even without a quorum, `open` waits for the replay of all that the node knows to be committed.
+  const alone = await fixture.open(1, { id: 1, peers });
+  assert.ok((await alone.metrics()).appliedPosition > children.lines.length / 2);
+  await alone.close();
   const nodes = await Promise.all(IDS.map((id) => fixture.open(id, { id, peers })));
   // A query returns the whole list.
   const [items = [], ...others] = await Promise.all(nodes.map((node) => node.query(null)));

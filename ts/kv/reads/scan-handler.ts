@@ -44,8 +44,12 @@ export class ScanHandler {
   handle(frame: Uint8Array, pending: PendingRequest, shard: LocalShard): void {
     const body = frameBody(frame);
     const { linearizable, minRevision, snapshot, redis } = decodeScanRequest(body);
-    if (!linearizable && minRevision === MIN_REVISION_CAUGHT_UP && this.#lacksOwnAdmission(shard))
-      throw new EraftError('ERAFT_UNAVAILABLE', 'this replica has not caught up since it joined. Retry later');
+    if (
+      !linearizable &&
+      minRevision === MIN_REVISION_CAUGHT_UP &&
+      (this.#lacksOwnAdmission(shard) || isReplaying(shard))
+    )
+      throw new EraftError('ERAFT_UNAVAILABLE', 'this replica has not caught up yet. Retry later');
     shard.enableRetryIfBlocked(frame, pending);
     const usesExistingSnapshot = snapshot.type === 'existing';
     if (snapshot.type !== 'none') this.readSnapshots.trackScan(pending, snapshot, redis !== undefined);
@@ -109,4 +113,9 @@ export class ScanHandler {
     if (role !== 'leader' && leader !== 0)
       client.notifyPeer(nodeOf(leader), encodeCloseReadSnapshot(snapshotId, group, /* requestId */ 0));
   }
+}
+
+/** After a crash, the store is older than the log, and may even be empty. */
+function isReplaying({ replica }: LocalShard): boolean {
+  return replica.leader === 0 && replica.appliedIndex < replica.applyTarget && !replica.isDiskUnhealthy;
 }
