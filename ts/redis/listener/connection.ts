@@ -19,7 +19,7 @@ import { COMMAND_TIMEOUT_MS, isOutage } from './outage.js';
 import { ReadRun } from './read-run.js';
 import { errorReply, type Reply } from './replies.js';
 import { ReplyMemory } from './reply-accounting.js';
-import { type Output, ReplyWriter } from './reply-writer.js';
+import { ReplyWriter, type SocketOutput } from './reply-writer.js';
 import { RequestQueue, TOO_LARGE } from './request-queue.js';
 import { memoryBytesOf, RequestReader } from './request-reader.js';
 import type { Session, SessionConnection } from './session.js';
@@ -657,7 +657,7 @@ export class RedisConnection implements SessionConnection {
     this.#writer.write(text);
   }
 
-  #onWritten(writtenBytes: number, released: Output): void {
+  #onWritten(writtenBytes: number, released: SocketOutput): void {
     const wasPaused =
       this.#unflushedBytes >= UNFLUSHED_PAUSE_BYTES || this.#resumeRun !== undefined || this.#socket.isPaused();
     this.#unflushedBytes -= released.length;

@@ -11,15 +11,15 @@ function tlsPieceBytes({ receiverCount }: SharedMessage): number {
   return Math.max(16 * KiB, Math.min(PIECE_BYTES, Math.floor((4 * MiB) / receiverCount)));
 }
 
-export type Output = Reply | SharedMessage;
+export type SocketOutput = Reply | SharedMessage;
 
 /** @param released - An output stays in memory until its last piece is written. It is empty for the other pieces. */
-type OnWritten = (writtenBytes: number, released: Output) => void;
+type OnWritten = (writtenBytes: number, released: SocketOutput) => void;
 
 export class ReplyWriter {
   readonly #socket: Socket;
   readonly #onWritten: OnWritten;
-  readonly #outputs: Output[] = [];
+  readonly #outputs: SocketOutput[] = [];
   /** The part of the first output that the socket already has. */
   #offset = 0;
   #queuedBytes = 0;
@@ -34,7 +34,7 @@ export class ReplyWriter {
     return this.#queuedBytes + this.#socket.writableLength;
   }
 
-  write(output: Output): void {
+  write(output: SocketOutput): void {
     const outputs = this.#outputs;
     const last = outputs.length > 1 ? outputs.at(-1) : undefined;
     if (typeof last === 'string' && typeof output === 'string' && last.length < PIECE_BYTES)
@@ -47,7 +47,7 @@ export class ReplyWriter {
   #writePieces(): void {
     const socket = this.#socket;
     while (this.#outputs.length > 0) {
-      const output = this.#outputs[0] as Output;
+      const output = this.#outputs[0] as SocketOutput;
       const isText = typeof output === 'string';
       const pieceBytes = !isText && 'encrypted' in socket ? tlsPieceBytes(output) : PIECE_BYTES;
       if (socket.writableLength >= pieceBytes && !socket.destroyed) return;

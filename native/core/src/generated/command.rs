@@ -1105,7 +1105,7 @@ pub enum CommandBatchOffset {}
 ///
 /// session: the session id. A batch without one is not deduplicated, and has no sequence. A session is created by a
 /// batch that has a single register command. That command's revision is the session id. Its owner is set by the node
-/// that receives it from a restricted user, and decides whose session is evicted when the table is full.
+/// that receives it from a user, and decides whose session is evicted when the table is full.
 ///
 /// sequence: the batch is applied only if this is the session's last sequence plus one. A duplicate receives its saved
 /// results.
