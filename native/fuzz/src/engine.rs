@@ -1,21 +1,30 @@
-//! Fuzzers for the data directory's small metadata files (identity.rs, incarnations.rs, damage.rs),
-//! hexadecimal ids and backup requests (stream.rs). Each returns true if its
+//! Fuzzers for the data directory's small metadata files (identity.rs, incarnations.rs, damage.rs,
+//! users_file.rs), hexadecimal ids and backup requests (stream.rs). Each returns true if its
 //! input was accepted. Checksums are corrected first, so that mutated input reaches the decoder.
 
 use std::path::Path;
 
 use eraft_core::engine::{
-    DamageRecord, ErrorCode, Hex, Identity, Incarnations, StreamContent, parse_id,
+    DamageRecord, ErrorCode, Hex, Identity, Incarnations, SavedUsers, StreamContent, parse_id,
 };
 
 use crate::decoder::{Decoder, Samples, Target, fix_trailing_checksum, text_samples};
 
-/// One fuzz target, which covers five decoders. Each has a name, a function that returns valid
+/// One fuzz target, which covers six decoders. Each has a name, a function that returns valid
 /// sample inputs, and a function that checks one input.
 pub(crate) const FILES: Target = &[
     Decoder::new("identity", sample_identities, fuzz_identity),
     Decoder::new("incarnations", sample_incarnations, fuzz_incarnations),
     Decoder::new("damage", sample_damage, fuzz_damage),
+    Decoder::new(
+        "users-file",
+        || vec![[SavedUsers::default().encode(1), vec![0; 64]].concat()],
+        |bytes| {
+            SavedUsers::decode(bytes, 1)
+                .inspect(|users| assert!(bytes.starts_with(&users.encode(1))))
+                .is_some()
+        },
+    ),
     Decoder::new(
         "stream-content",
         || vec![vec![1; 9], vec![2; 41], vec![3]],

@@ -7,7 +7,7 @@
 //! test/unit/fuzz/complete.test.ts requires this file to mention every decoder of the module.
 //! Covered
 //! indirectly: `Header::decode`, `ChunkHeader::decode`, `decode_verified` and `Trailer::decode`.
-//! Reading a header reaches `decode_fields`.
+//! Reading a header reaches `decode_fields` and `Origin::decode`.
 
 use std::path::Path;
 

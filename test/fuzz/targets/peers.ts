@@ -190,6 +190,7 @@ function encodeBatch({ proposerId, sequence, commands }: JournalBatch): Uint8Arr
 
 export const PEERS: Target = {
   'peer-stream': decoder({
+    isExpectedError: hasErrorCode('ERAFT_BAD_REQUEST', 'ERAFT_VERSION'),
     samples: [
       Buffer.concat([
         encodeForward(PEER_FRAME.forwardRequest, FORWARD, KEY_A),
@@ -201,6 +202,7 @@ export const PEERS: Target = {
     decode: (input) => readFrames([repairFrames(input)]),
   }),
   'peer-prefix': decoder({
+    isExpectedError: hasErrorCode('ERAFT_BAD_REQUEST', 'ERAFT_VERSION'),
     samples: [encodePeerFrame(PEER_FRAME.joinRequest, KEY_M)],
     decode: (input) => readPeerPrefix(repairFrames(Buffer.concat([input], PEER_PREFIX_BYTES)), 0, FRAME_BYTES_MAX),
     check: ({ headLength, length }) => assert.ok(headLength <= length && length <= FRAME_BYTES_MAX),

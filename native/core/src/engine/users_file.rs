@@ -36,7 +36,7 @@ fn checksum(directory_id: u64, record: &[u8]) -> u32 {
 }
 
 impl SavedUsers {
-    fn encode(&self, directory_id: u64) -> Vec<u8> {
+    pub fn encode(&self, directory_id: u64) -> Vec<u8> {
         let mut record = [&[0; HEADER_BYTES][..], &self.table].concat();
         put_u32(&mut record, 4, self.table.len() as u32);
         put_u64(&mut record, 8, self.revision);
@@ -45,7 +45,7 @@ impl SavedUsers {
         record
     }
 
-    fn decode(slot: &[u8], directory_id: u64) -> Option<SavedUsers> {
+    pub fn decode(slot: &[u8], directory_id: u64) -> Option<SavedUsers> {
         let header = slot.get(..HEADER_BYTES)?;
         let record = slot.get(..HEADER_BYTES + u32_at(header, 4) as usize)?;
         (checksum(directory_id, record) == u32_at(header, 0)).then(|| SavedUsers {
