@@ -391,7 +391,7 @@ test('a frame prefix with an excessive length is rejected before the body is rea
     prefix.writeUInt32LE(length, 0);
     prefix.writeUInt32LE(headLength, 4);
     prefix[12] = PEER_FRAME.raft;
-    prefix[13] = 7; // The format version.
+    prefix[13] = 8; // The format version.
     stampPeerFrameSequence(prefix, 0);
     return prefix;
   };
@@ -404,5 +404,5 @@ test('a frame of an earlier protocol version is rejected', () => {
   const frame = encodeForward(PEER_FRAME.forwardReply, { requestId: 1, deadlineMs: 0 }, new Uint8Array(0));
   frame[13] = 6;
   stampPeerFrameSequence(frame, 0);
-  assert.throws(() => readPeerPrefix(frame, /* offset */ 0, /* frameBytesMax */ 1000), isMalformed);
+  assert.throws(() => readPeerPrefix(frame, /* offset */ 0, /* frameBytesMax */ 1000), { code: 'ERAFT_VERSION' });
 });

@@ -138,7 +138,7 @@ test('a message that arrives during a streamed reply follows it', async () => {
   socket.send('lrange list 0 -1\r\n'.repeat(8));
   await harness.runUntilDone(harness.client.redis('EVAL', "return redis.call('publish', 'news', ARGV[1])", 0, ELEMENT));
   const message = `>3\r\n${['message', 'news', ELEMENT].map(bulk).join('')}`;
-  await harness.runUntil(() => received.at(-1)?.endsWith(message) === true, 'the message');
+  await harness.runUntil(() => received.slice(-3).join('').endsWith(message), 'the message');
   assert.ok(received.join('') === `*${ELEMENT_COUNT}\r\n${bulk(ELEMENT).repeat(ELEMENT_COUNT)}`.repeat(8) + message);
 });
 
