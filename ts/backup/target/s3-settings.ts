@@ -1,9 +1,10 @@
 // Applies the settings of the AWS CLI that the SDK ignores: proxies, a CA bundle, the default region and addressing.
 import { readFile } from 'node:fs/promises';
-import { sharedLookup } from '../../base/dns.js';
-import type { ClientRequest } from 'node:http';
+import { type ClientRequest, Agent as HttpAgent } from 'node:http';
+import { Agent as HttpsAgent } from 'node:https';
 import { unescape as percentDecode } from 'node:querystring';
 import type { S3ClientConfig } from '@aws-sdk/client-s3';
+import { sharedLookup } from '../../base/dns.js';
 import { EraftError } from '../../base/errors.js';
 import { assertTlsSupported } from '../../base/tls-support.js';
 import * as sdk from './s3-sdk.js';
@@ -83,7 +84,7 @@ class RoutingHandler implements Handler {
       const httpsAgent = new TunnelAgent(proxy, { ...agent, timeout: PROXY_TIMEOUT_MS });
       return new sdk.NodeHttpHandler({ httpsAgent });
     }
-    const direct = new sdk.NodeHttpHandler({ httpAgent: agent, httpsAgent: agent });
+    const direct = new sdk.NodeHttpHandler({ httpAgent: new HttpAgent(agent), httpsAgent: new HttpsAgent(agent) });
     return proxy === undefined ? direct : { handle: (request, options) => direct.handle(via(proxy, request), options) };
   }
 }
