@@ -136,7 +136,7 @@ test('with one endpoint in another cluster and the rest down, a call times out a
   for (const node of [first, other]) node.helloResponse = (id) => encodeWelcome(welcomeFrom(id, 'e'.repeat(32)));
   await other.close();
   first.dropConnections();
-  await assert.rejects(client.put('k', '2', { timeoutMs: 300 }), (error: EraftError) => {
+  await assert.rejects(client.put('k', '2', { timeoutMs: 1_000 }), (error: EraftError) => {
     assert.deepEqual([error.code, error.outcome], ['ERAFT_UNAVAILABLE', 'not-applied']);
     assertMentions(`${error.message} ${String(error.cause)}`, 'e'.repeat(32));
     return true;

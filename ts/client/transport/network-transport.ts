@@ -98,6 +98,8 @@ class DialRound {
   authError: EraftError | undefined;
   /** The endpoints that turned out to belong to another cluster in this round, with their errors. */
   readonly foreignEndpoints = new Map<string, EraftError>();
+  /** One such error of the previous round, which explains more than an unreachable endpoint does. */
+  earlierForeignError: EraftError | undefined;
 
   onError(address: string, reason: EraftError): void {
     if (isPermanentError(reason)) this.permanentErrors.set(address, reason);
@@ -422,7 +424,7 @@ export class NetworkTransport implements ClientTransport {
     }
     this.#round.onError(socket.address, reason);
     this.#listener.onConnectFailed(reason, socket.address);
-    this.#events?.onDown(reason);
+    this.#events?.onDown(this.#round.earlierForeignError ?? reason);
     if (this.#round.attempts < this.#endpoints.length) this.#dialNext();
     else this.#onRoundFailed(reason);
   }
@@ -454,6 +456,7 @@ export class NetworkTransport implements ClientTransport {
     // Call `onDown` again, so that `cause` is the latest error. It is more informative than the errors of the
     // unreachable endpoints.
     this.#events?.onDown(cause);
+    this.#round.earlierForeignError = cause;
     if (this.#options.clock.now() - this.#disconnectedAt < FOREIGN_CLUSTER_MS) return;
     const message =
       `no node of this client's cluster has responded for ${FOREIGN_CLUSTER_MS / 1_000} s, and ${cause.message}. ` +
