@@ -1,14 +1,13 @@
 // The backup target for `s3://` locations. Capitalized variables, such as `UploadId`, are parameters of the S3 API.
 
 import { createHash, getFips, subtle } from 'node:crypto';
-import { now } from '../../base/timers.js';
-import { TimeoutScale } from '../../base/backoff.js';
 import type { Readable } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
 import { types } from 'node:util';
 import type { CompletedPart, GetObjectCommandOutput, S3 } from '@aws-sdk/client-s3';
+import { TimeoutScale } from '../../base/backoff.js';
 import { EraftError } from '../../base/errors.js';
-import { clearTimeout, setImmediate, setTimeout, unixMs } from '../../base/timers.js';
+import { clearTimeout, now, setImmediate, setTimeout, unixMs } from '../../base/timers.js';
 import { sortListing } from './sorted-listing.js';
 import {
   type BackupTarget,
