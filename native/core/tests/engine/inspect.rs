@@ -65,7 +65,7 @@ fn inspect_reports_the_contents_without_changing_any_file() {
     assert_report_contains(
         &snapshot,
         &[
-            r#"{"kind":"snapshot","version":8,"#,
+            r#"{"kind":"snapshot","version":9,"#,
             // There is no "cluster" id, which a cluster gets from its first leader.
             r#""bootstrapId":"07070707070707070707070707070707","group":1,"#,
             // `TestEngine` gives entry n the timestamp 1000 + n. The revision counts the applied

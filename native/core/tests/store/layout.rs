@@ -100,7 +100,7 @@ fn keys_and_values_have_their_documented_form() {
     ]);
     let rows = apply_and_dump(dir.path(), &[revisions_1_and_2, revisions_3_and_4]);
 
-    let identity = bytes![/* format version */ le32(12), IDENTITY];
+    let identity = bytes![/* format version */ le32(13), IDENTITY];
     let group = bytes![
         [2],                     // Encoding version.
         le32(GROUP_KEYSPACE_ID), // Keyspace of the data rows.
@@ -125,11 +125,12 @@ fn keys_and_values_have_their_documented_form() {
         ]
     };
     let session = bytes![
-        [1], // Encoding version.
+        [2], // Encoding version.
         le64(SECRET_HASH),
         le64(2),                        // Last applied sequence number.
         le64(0),                        // Last acknowledged sequence number.
         le64(4),                        // Revision of the last use.
+        le64(0),                        // No owner.
         le32(2),                        // Number of unacknowledged batches.
         unacknowledged_batch(3, true),  // The increment.
         unacknowledged_batch(4, false), // The put, which returns nothing.
