@@ -27,6 +27,8 @@ authNodeTest('watches and subscriptions end when their token or permission is re
   for (const [name, revoke] of Object.entries(REVOCATIONS)) {
     const token = await createUserWithToken(node.store, name, { read: ['a/'] }, HOUR_MS);
     const [client, subscriber] = [await node.client(token), node.redis(token)];
+    // ioredis would otherwise send SUBSCRIBE before the INFO of its ready check, which then fails.
+    await once(subscriber, 'ready');
     const changes = client.watch({ prefix: 'a/', initial: true })[Symbol.asyncIterator]();
     // Skips the current values, which the watch delivers before its 'ready' event.
     while ((await changes.next()).value?.type !== 'ready');
