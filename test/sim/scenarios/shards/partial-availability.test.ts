@@ -100,15 +100,16 @@ test('without a meta group quorum, a node is ready while any shard has a leader,
   assert.equal(service.canReachLeader, false);
 });
 
-test('a backup without a meta group quorum can be restored, with a warning', async () => {
+test('a backup without a meta group quorum is restored only with --allow-outdated-users', async () => {
   await using harness = await ShardedHarness.open({ seed: 4505, nodes: 6, splits: '5' });
   for (const { id } of (await harness.fetchShards()).shards)
     await harness.runUntilDone(harness.cluster.move(id, [4, 5, 6]));
   const backUp = () => harness.runUntilDone(buffer(harness.sim.kvNode(4).service.backup(() => true)));
-  const assertRestores = (input: Buffer, warns: boolean) =>
+  const assertRestores = (input: Buffer, needsOption: boolean) =>
     withTempDir(async (dir) => {
-      const { code, stderr } = await eraft(['restore', '-', '--dir', join(dir, 'data')], { input });
-      assert.deepEqual([code, stderr.includes('warning')], [0, warns], stderr);
+      const args = ['restore', '-', '--dir', join(dir, 'data')];
+      assert.equal((await eraft(args, { input })).code, needsOption ? 2 : 0);
+      if (needsOption) assert.equal((await eraft([...args, '--allow-outdated-users'], { input })).code, 0);
     });
   await harness.runUntilDone(harness.client.users.add('first', {}));
   await assertRestores(await backUp(), false);
