@@ -27,7 +27,7 @@ pub(crate) const FILES: Target = &[
     ),
     Decoder::new(
         "stream-content",
-        || vec![vec![1; 9], vec![2; 41], vec![3]],
+        || vec![vec![1; 25], vec![2; 41], vec![3]],
         |bytes| StreamContent::decode(bytes).is_ok(),
     ),
     Decoder::new(
