@@ -118,6 +118,7 @@ test('a node with a diverged replica confirms a revocation', async () => {
 test('a node with a damaged users file does not fall back to the table in its store', async () => {
   await using harness = await open(7202);
   const acceptsAda = await addUser(harness, 'ada');
+  await harness.runUntilDone(harness.textKv.put('k', 'v')); // Makes the commit index of the user durable.
   usersFileOf(harness, 3).saveUsers(0, new Uint8Array(0));
   await harness.runFor(1_000);
   await harness.crash(1, 2, 3);
