@@ -6,7 +6,7 @@ import { isIP, type LookupFunction, type Socket } from 'node:net';
 import { type Clock, systemClock } from './clock.js';
 
 /** How long a connection waits for a lookup before it tries the last good addresses. */
-const PATIENCE_MS = 300;
+const LOOKUP_WAIT_MS = 300;
 const PAUSE_MS_MAX = 5_000;
 const NAMES_MAX = 1_024;
 
@@ -39,7 +39,7 @@ export class HostResolver {
     this.#pending.set(host, pending);
     if (known === undefined) return pending;
     return new Promise((resolve, reject) => {
-      const timer = this.#clock.after(PATIENCE_MS, () => resolve(known.addresses));
+      const timer = this.#clock.after(LOOKUP_WAIT_MS, () => resolve(known.addresses));
       void pending.then(resolve, reject).finally(() => timer.cancel());
     });
   }
@@ -64,7 +64,7 @@ export class HostResolver {
     });
     // A lookup holds a thread of Node's pool, so a slow one is followed by a pause. A quick one is not cached.
     const now = this.#clock.now();
-    const pauseMs = now - startedAt < PATIENCE_MS ? 0 : Math.min(now - startedAt, PAUSE_MS_MAX);
+    const pauseMs = now - startedAt < LOOKUP_WAIT_MS ? 0 : Math.min(now - startedAt, PAUSE_MS_MAX);
     const attempts = this.#lastGood.get(host)?.attempts ?? 0;
     this.#lastGood.delete(host);
     this.#lastGood.set(host, { addresses, refreshAt: now + pauseMs, attempts });
