@@ -142,6 +142,8 @@ export class JournalApplier {
   async #applyNewBatches(): Promise<void> {
     for await (const page of this.#journalStore.batches(this.#applied.position)) {
       for (const { position, batch } of page) {
+        // The queries that wait for the earlier batches of this page must not wait for the snapshot too.
+        if (this.#activeSnapshot !== null) this.events.emit('progress');
         while (this.#activeSnapshot !== null && this.#machine.concurrentSnapshot !== true) await this.#activeSnapshot;
         if (this.#isStopped) return;
         // A gap means that the next batch was deleted after a snapshot. Make `#run` restore that snapshot.
