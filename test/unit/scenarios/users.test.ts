@@ -128,3 +128,17 @@ test('a node with a damaged users file does not fall back to the table in its st
   await harness.start(2);
   await harness.runUntil(acceptsAda, 'node 3 to load the users of the leader');
 });
+
+test('a saved table that contradicts the leader is replaced, and confirms no revocation meanwhile', async (t) => {
+  await using harness = await open(7202);
+  const acceptsEve = await addUser(harness, 'eve');
+  const file = usersFileOf(harness, 3);
+  file.saveUsers(2 ** 40, file.savedUsers() ?? assert.fail());
+  await harness.runFor(1_000);
+  await harness.crash(3);
+  await harness.start(3);
+  t.mock.method(usersFileOf(harness, 3), 'saveUsers', () => undefined);
+  await harness.runFor(6_000);
+  await assert.rejects(harness.runUntilDone(harness.client.users.remove('eve')), { code: 'ERAFT_UNCONFIRMED' });
+  assert.equal(acceptsEve(), false);
+});

@@ -43,6 +43,7 @@ export class UserRefresher {
   /** The store may then lack a confirmed revocation, so only the leader can supply the first table. */
   readonly #wasFileDamaged: boolean;
   #hasComparedWithLeader = false;
+  /** A table from a diverged replica, which the leader's has replaced. */
   #rejected: VersionedUserTable | undefined;
   /** The applied index at the last poll of the local store. */
   #polledAppliedIndex: number | undefined;
@@ -101,11 +102,18 @@ export class UserRefresher {
   async #waitUntilSaved(revision: number, shouldGiveUp: () => boolean): Promise<boolean> {
     const { turns, cluster, usersFile } = this.#deps;
     while (!cluster.isStopped) {
-      if ((usersFile.savedUsersRevision() ?? 0) >= revision) return true;
+      if ((usersFile.savedUsersRevision() ?? 0) >= revision && !this.#isRejectedTableSaved()) return true;
       if (shouldGiveUp()) break;
       await new Promise<void>((resolve) => turns.afterNextTurn(resolve));
     }
     return false;
+  }
+
+  #isRejectedTableSaved(): boolean {
+    const { usersFile } = this.#deps;
+    if (this.#rejected === undefined || usersFile.savedUsersRevision() !== this.#rejected.revision) return false;
+    const saved = usersFile.savedUsers();
+    return saved !== null && isDeepStrictEqual(decodeUserTable(saved), this.#rejected.table);
   }
 
   /** The store lags behind the log after a crash or a join. It may then hold a table that was replaced long ago. */
@@ -157,7 +165,7 @@ export class UserRefresher {
    * slow, the table is loaded without that guarantee, because the node would otherwise keep granting revoked access.
    */
   async loadIfNewer(offered: VersionedUserTable): Promise<void> {
-    if (offered.revision <= this.#revision) return;
+    if (offered.revision <= this.#revision || isDeepStrictEqual(offered, this.#rejected)) return;
     const { cluster, clock, usersFile } = this.#deps;
     if (this.#newest === undefined || offered.revision > this.#newest.revision) {
       usersFile.saveUsers(offered.revision, Buffer.from(JSON.stringify(offered.table)));
