@@ -294,22 +294,24 @@ export class HttpApi {
     }
   }
 
-  async #writeChunk(
-    response: BackendResponse,
-    caller: Caller,
-    chunk: string | Uint8Array,
-    heldBytes = 0,
-  ): Promise<void> {
-    caller.recordBytesSent(chunk.length);
-    const bytes = typeof chunk === 'string' ? Buffer.from(chunk) : chunk;
+  async #writeChunk(response: BackendResponse, caller: Caller, ...parts: (string | Uint8Array)[]): Promise<void> {
+    const buffers = parts.map((part) => (typeof part === 'string' ? Buffer.from(part) : part));
+    const totalBytes = buffers.reduce((sum, { length }) => sum + length, 0);
+    caller.recordBytesSent(totalBytes);
     // A stream shows progress only by draining, so a client at the minimum rate must finish a piece in each period.
-    const pieceBytes = progressToKeep(bytes.length);
-    for (let start = 0; start < bytes.length; start += pieceBytes) {
-      if (response.write(bytes.subarray(start, start + pieceBytes))) continue;
-      const release = holdUnread(this.#server.pools.responses, response, Math.max(heldBytes, bytes.length));
-      await response.drained();
-      release();
-    }
+    const pieceBytes = progressToKeep(totalBytes);
+    let writtenBytes = 0;
+    for (let rest of buffers)
+      while (rest.length > 0) {
+        const slice = rest.subarray(0, pieceBytes - (writtenBytes % pieceBytes));
+        rest = rest.subarray(slice.length);
+        writtenBytes += slice.length;
+        const endsPiece = writtenBytes % pieceBytes === 0 || writtenBytes === totalBytes;
+        if (response.write(slice) || !endsPiece) continue;
+        const release = holdUnread(this.#server.pools.responses, response, totalBytes);
+        await response.drained();
+        release();
+      }
   }
 
   #findRoute(path: string): Route {

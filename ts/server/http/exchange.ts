@@ -28,9 +28,9 @@ export interface Exchange {
   /**
    * Writes a chunk of a streamed response, and waits until the client has read enough to accept the next one.
    *
-   * @param heldBytes - The memory to charge meanwhile, if the caller holds more than the chunk.
+   * @param parts - They are charged together, and are not copied into one buffer.
    */
-  writeChunk(chunk: string | Uint8Array, heldBytes?: number): Promise<void>;
+  writeChunk(...parts: (string | Uint8Array)[]): Promise<void>;
   /**
    * Throws ERAFT_OVERLOADED if the key's shard has no leader, and over half of the memory or slots for requests
    * is in use. Requests that wait for an election thus leave the other half to other shards. A write with an

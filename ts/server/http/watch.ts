@@ -74,8 +74,7 @@ export async function watch(exchange: Exchange, context: HttpContext): Promise<H
 
 /** Empties `chunks`. */
 async function writeAll(exchange: Exchange, chunks: (string | Buffer)[]): Promise<void> {
-  const totalBytes = chunks.reduce((sum, { length }) => sum + length, 0);
-  for (const chunk of chunks.splice(0)) await exchange.writeChunk(chunk, totalBytes);
+  await exchange.writeChunk(...chunks.splice(0));
 }
 
 /**
