@@ -120,7 +120,10 @@ impl UsersFile {
     fn write(&self, record: &[u8]) -> io::Result<()> {
         let (fs, path) = (self.dir.fs(), self.dir.path().join(USERS_FILE));
         if sys::unless_missing(fs.id(&path))?.is_none() {
-            sys::write_file_durably(fs, &path, &vec![0; 2 * SLOT_BYTES])?;
+            // The file must never exist without a record, because it would count as damaged.
+            let mut slot = record.to_vec();
+            slot.resize(SLOT_BYTES, 0);
+            return sys::write_file_durably(fs, &path, &slot.repeat(2));
         }
         let file = fs.open(&path, OpenMode::Write)?;
         let mut slot = self.next_slot.lock();

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use eraft_core::engine::{EngineError, ErrorCode, GroupRecovery};
+use eraft_core::engine::{EngineError, ErrorCode, GroupRecovery, SavedUsers};
 use eraft_core::sys::Fault;
 use eraft_core::wal::HardState;
 
@@ -256,6 +256,37 @@ fn a_power_loss_at_any_file_operation_loses_nothing_acknowledged() {
         // writes, which the seed selects.
         dir.lose_unsynced_writes(/* seed */ operation);
         assert_recovers(&dir, &workload);
+    }
+}
+
+/// Creates the users file and then overwrites it. Records the last revision that became durable.
+fn save_two_user_tables(dir: &DataDir, durable: &mut Option<u64>) -> Result<(), EngineError> {
+    let engine = dir.try_open()?;
+    for revision in 1..=2 {
+        let table = value(revision).into();
+        engine.save_users(SavedUsers { revision, table })?;
+        while engine.step()? {}
+        *durable = engine.saved_users(|users| users.revision)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_power_loss_at_any_file_operation_leaves_the_users_file_absent_or_intact() {
+    let (fault_free_dir, mut durable) = (new_dir(), None);
+    save_two_user_tables(&fault_free_dir, &mut durable).unwrap();
+    assert_eq!(durable, Some(2));
+    for operation in 1..=fault_free_dir.file_system().operation_count() {
+        println!("power loss at file operation {operation}");
+        let (dir, mut durable) = (new_dir(), None);
+        dir.file_system().fail_at(operation, Fault::PowerLoss);
+        let _ = save_two_user_tables(&dir, &mut durable);
+        dir.lose_unsynced_writes(/* seed */ operation);
+        let recovered = dir.open().saved_users(SavedUsers::clone).unwrap();
+        assert!(recovered.as_ref().map(|users| users.revision) >= durable);
+        if let Some(SavedUsers { revision, table }) = recovered {
+            assert_eq!(table, Vec::from(value(revision)));
+        }
     }
 }
 
