@@ -228,7 +228,7 @@ await runAsScript(import.meta, async (args) => {
     throw new Failure('a pattern selects from all tiers: use npm test -- PATTERN');
   if (values.name && patterns.length === 0) throw new Failure('--name needs a PATTERN that selects the files');
   if (values.update) process.env.ERAFT_UPDATE_GOLDEN = '1';
-  if (tiers.includes('nightly')) process.env.ERAFT_SEED ||= String(randomInt(2, 2 ** 30));
+  if (tiers.some((tier) => tier.startsWith('nightly'))) process.env.ERAFT_SEED ||= String(randomInt(2, 2 ** 30));
   if (process.env.ERAFT_SEED) print(`ERAFT_SEED=${process.env.ERAFT_SEED}`);
 
   const tests = new TestRun({ verbose: patterns.length > 0 });

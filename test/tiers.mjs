@@ -193,6 +193,23 @@ async function installForSlowTiers(tests) {
   return isBuilt;
 }
 
+/** The parts of the nightly tier. Each is also a tier, and a job of .github/workflows/nightly.yml. */
+const NIGHTLY_PARTS = {
+  'nightly:all': (tests) => TIERS.all(tests),
+  'nightly:seeds': (tests) => tests.script('test:simulate', '--from', process.env.ERAFT_SEED, '--count', '500'),
+  'nightly:files': (tests) => tests.files(filesOf('nightly')),
+  async 'nightly:redis'(tests) {
+    const options = { env: { ERAFT_PASSES: '100' }, timeout: 3_600_000 };
+    await tests.files(filesOf('integration/redis/differential'), options);
+    await tests.script('test:redis-suite');
+  },
+  'nightly:mutants': (tests) => tests.script('test:mutants'),
+  'nightly:fuzz': (tests) => tests.script('test:fuzz'),
+  'nightly:soak': (tests) => TIERS.soak(tests),
+  // One hour has too few rounds after the warm-up for a verdict on the growth of memory.
+  'nightly:endurance': (tests) => tests.script('test:endurance', '--minutes', '120'),
+};
+
 /** Each tier is a function of the `TestRun` in scripts/test.mjs. Some also take the names of files to omit. */
 export const TIERS = {
   async quick(tests) {
@@ -229,18 +246,8 @@ export const TIERS = {
     await runSlowTiers(tests);
   },
   soak: (tests) => tests.files(filesOf('e2e/cluster'), { env: { ERAFT_SOAK: '1' }, timeout: 4 * 3_600_000 }),
+  ...NIGHTLY_PARTS,
   async nightly(tests) {
-    await TIERS.all(tests);
-    await tests.script('test:simulate', '--from', process.env.ERAFT_SEED, '--minutes', '30');
-    await tests.files(filesOf('nightly'));
-    await tests.files(filesOf('integration/redis/differential'), {
-      env: { ERAFT_PASSES: '100' },
-      timeout: 3_600_000,
-    });
-    await tests.script('test:mutants');
-    await tests.script('test:fuzz');
-    await TIERS.soak(tests);
-    await tests.script('test:endurance', '--minutes', '60');
-    await tests.script('test:redis-suite');
+    for (const [name, part] of Object.entries(NIGHTLY_PARTS)) await tests.timed(name, () => part(tests));
   },
 };

@@ -6,15 +6,30 @@ on:
   workflow_dispatch:
     inputs:
       seed:
-        description: The ERAFT_SEED of a run to replay. Leave it empty for a new seed.
+        description: The ERAFT_SEED of a job to replay. Leave it empty for new seeds.
 
 permissions:
   contents: read
 
 jobs:
+  # Together, these jobs run every test, including those that .ci/run leaves out. test/tiers.mjs defines them.
   nightly:
+    name: ${{ matrix.tier }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 360
+    timeout-minutes: ${{ matrix.minutes }}
+    strategy:
+      fail-fast: false
+      matrix:
+        # Each limit includes 30 minutes for the tools and the first build. GitHub allows at most 360.
+        include:
+          - { tier: "nightly:all", minutes: 180 }
+          - { tier: "nightly:seeds", minutes: 180 }
+          - { tier: "nightly:files", minutes: 120 }
+          - { tier: "nightly:redis", minutes: 120 }
+          - { tier: "nightly:mutants", minutes: 330 }
+          - { tier: "nightly:fuzz", minutes: 150 }
+          - { tier: "nightly:soak", minutes: 150 }
+          - { tier: "nightly:endurance", minutes: 200 }
     # The Redis suite takes its sources from Debian 12. The documentation's tests need namespaces.
     container:
       image: rust:1.95-bookworm
@@ -30,8 +45,7 @@ jobs:
       - run: git config --global --add safe.directory "$PWD"
       - run: rustup component add clippy rustfmt
       - run: scripts/install-test-tools.sh
-      # Every test, including those of test/nightly-only.mjs, which .ci/run leaves out.
-      - run: npm run test:nightly
+      - run: npm test -- --tier ${{ matrix.tier }}
         env:
           ERAFT_SEED: ${{ inputs.seed }}
 

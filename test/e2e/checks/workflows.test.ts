@@ -61,6 +61,17 @@ test('the nightly tier runs every test file', async () => {
   assert.deepEqual(without(names, (await dryRun('nightly')).run), []);
 });
 
+test('the nightly workflow has a job for each part of the nightly tier', async () => {
+  const { strategy, steps } = parse(readText('.github/workflows/nightly.yml')).jobs.nightly;
+  assert.match(steps.at(-1).run, /^npm test -- --tier \S+ matrix\.tier \S+$/);
+  const tiers: string[] = strategy.matrix.include.map(({ tier }: { tier: string }) => tier);
+  assert.deepEqual(
+    tiers,
+    Object.keys(TIERS).filter((tier) => tier.startsWith('nightly:')),
+  );
+  assert.deepEqual(await dryRun(...tiers), await dryRun('nightly'));
+});
+
 test('.ci/run leaves out exactly the tests of test/nightly-only.mjs, and reports them as skipped', async () => {
   assert.match(readText('.ci/run'), /^exec npm test -- --tier ci /m);
   const [ci, nightly] = [await dryRun('ci'), await dryRun('nightly')];
