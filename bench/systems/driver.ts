@@ -28,7 +28,7 @@ export interface Outcome {
 }
 
 /** @throws BenchError if an operation failed or none completed, because failures are often faster than successes. */
-function assertSucceeded({ errors, operations }: Measurement): void {
+export function assertSucceeded({ errors, operations }: Measurement): void {
   if (Object.keys(errors).length > 0) throw new BenchError(`operations failed: ${JSON.stringify(errors)}`);
   if (operations === 0) throw new BenchError('no operation completed');
 }
