@@ -20,8 +20,8 @@ import { FakeNode, HELLO, writeFrame } from './fake-node.js';
 function newHub(requestMemory: Pool): ConnectionHub {
   const clock = systemClock({ keepAlive: false });
   const pools = { ...createServerPools(DEFAULT_SERVER_LIMITS, clock), requests: requestMemory };
-  const context = { limits: DEFAULT_SERVER_LIMITS, pools, logger: SILENT_LOGGER, clock, keepAliveClock: clock };
-  return new ConnectionHub({ ...context, threadCount: 1, counts: sharedCounts(), random: undefined }, queueMicrotask);
+  const deps = { limits: DEFAULT_SERVER_LIMITS, counts: sharedCounts(), pools, logger: SILENT_LOGGER, clock };
+  return new ConnectionHub(deps, queueMicrotask);
 }
 
 test('responses of the same turn share one socket write, and those of the next turn use another', async () => {

@@ -72,6 +72,9 @@ export interface BackendRequest {
 /** The parts of a WebSocket upgrade request that authentication needs. */
 export type UpgradeRequest = Pick<BackendRequest, 'header' | 'remote' | 'certificate'>;
 
+/** The HTTP response that rejects a WebSocket upgrade. */
+export type UpgradeRejection = Readonly<{ status: number; body: string }>;
+
 export type ResponseHeaders = Readonly<Record<string, string>>;
 
 /** The response to one request. Every method is a no-op once the client has disconnected or the response has ended. */
@@ -162,8 +165,8 @@ export interface ConnectionEvents {
 export interface BackendHandlers {
   /** Handles an HTTP request. It must eventually send a response. */
   onRequest(request: BackendRequest, response: BackendResponse): void;
-  /** Returns the HTTP response that rejects a WebSocket upgrade, or undefined to accept it. */
-  checkUpgrade(request: UpgradeRequest): { readonly status: number; readonly body: string } | undefined;
+  /** Returns undefined to accept a WebSocket upgrade. */
+  checkUpgrade(request: UpgradeRequest): UpgradeRejection | undefined;
   onOpen(socket: BackendSocket): ConnectionEvents;
 }
 

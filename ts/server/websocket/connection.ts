@@ -35,6 +35,7 @@ export const CLOSE_CODE = { goingAway: 1001, protocol: 1002, unsupported: 1003, 
 
 /** Responses of this size are flushed at once, because copying them costs more than a separate socket write. */
 const LARGE_FRAME_BYTES = 64 * 1024;
+/** What a paused client must read in each period of `slowReaderMs`. */
 const SLOW_READER_BYTES = 64 * 1024;
 
 /** Totals of all connections of a thread. The first two fields are gauges. The others are cumulative counters. */
@@ -74,7 +75,7 @@ export class ConnectionBatch {
   }
 }
 
-export interface ConnectionDeps extends ServerContext {
+export interface ConnectionDeps extends Pick<ServerContext, 'limits' | 'pools' | 'logger' | 'clock'> {
   readonly service: NodeFrameHandler;
   readonly stats: ConnectionStats;
   /** Calls `flush` before control returns to the event loop. */
