@@ -12,7 +12,7 @@ import type { Siblings } from '../redis/listener/siblings.js';
 import type { TlsContext } from '../tls/tls.js';
 import type { HostPort } from '../transport/address.js';
 import type { BackendHandlers, HttpBackend } from './backends/backend.js';
-import { listenError, listenOptions } from './backends/listen.js';
+import { bindIfShared, listenError } from './backends/listen.js';
 import { type BackendChoice, openBackend } from './backends/open-backend.js';
 import { SocketCount } from './common/shared-counts.js';
 import type { ServerContext } from './context.js';
@@ -121,7 +121,7 @@ export class Listeners {
     );
     const redis = new RedisServer({ ...this.#context, ...this.#environment, masterName, tls, siblings, sockets });
     try {
-      const port = await redis.listen(listenOptions({ ...listen, isPortShared: siblings !== undefined }));
+      const port = await redis.listen(bindIfShared({ ...listen, isPortShared: siblings !== undefined }));
       this.#redis = redis;
       return port;
     } catch (cause) {

@@ -1,4 +1,4 @@
-// Binds the ports of the listeners.
+// What the listeners share to bind their ports, and to explain a failure.
 import type { ListenOptions } from 'node:net';
 import { EraftError } from '../../base/errors.js';
 import { describeNetworkError } from '../../base/network-errors.js';
@@ -6,10 +6,19 @@ import { listenOnSharedPort } from '../../storage/index.js';
 import { LISTEN_BACKLOG } from '../limits.js';
 import type { BackendOptions } from './backend.js';
 
-/** Returns the argument for `net.Server.listen`. @throws The system error if a shared port cannot be bound. */
-export function listenOptions({ host, port, isPortShared }: Pick<BackendOptions, 'host' | 'port' | 'isPortShared'>) {
-  const socket = isPortShared ? { fd: listenOnSharedPort(host, port, /* isFirst */ false).fd } : { host, port };
-  return { ...socket, exclusive: true, backlog: LISTEN_BACKLOG } satisfies ListenOptions;
+type ListenAddress = Pick<BackendOptions, 'host' | 'port' | 'isPortShared'>;
+
+/**
+ * Binds a port that listener threads share. Any other port is left for `net.Server.listen` to bind.
+ *
+ * @returns The argument for `listen`, which must follow, because it takes over the bound socket.
+ * @throws The system error if a shared port cannot be bound.
+ */
+export function bindIfShared({ host, port, isPortShared }: ListenAddress) {
+  // The Raft thread has bound the first socket, and so found any conflict (threads/listener-threads.ts).
+  const target = isPortShared ? { fd: listenOnSharedPort(host, port, /* isFirst */ false).fd } : { host, port };
+  // `exclusive` concerns only node:cluster. Without it, the primary process would hold the port of a worker.
+  return { ...target, exclusive: true, backlog: LISTEN_BACKLOG } satisfies ListenOptions;
 }
 
 /** Explains why a port could not be bound, based on the `code` of the system error `cause`. */

@@ -14,7 +14,7 @@ import { FrameInbox, INBOX_FULL } from '../frame-inbox.js';
 import { HEADER_BYTES_MAX, IDLE_SECONDS } from '../limits.js';
 import type { BackendHandlers, BackendOptions, BackendSocket, ConnectionEvents, HttpBackend } from './backend.js';
 import { BodyCollector } from './body.js';
-import { listenError, listenOptions } from './listen.js';
+import { bindIfShared, listenError } from './listen.js';
 import { TurnBudget } from './turn-budget.js';
 import { UnauthenticatedSockets } from './unauthenticated-sockets.js';
 import { deliveredBytesOf, WsBackendRequest, WsBackendResponse } from './ws-http.js';
@@ -118,7 +118,7 @@ class WsBackend implements HttpBackend {
   async listen(logger: Logger): Promise<void> {
     const { host, port } = this.#options;
     try {
-      await once(this.#listener.listen(listenOptions(this.#options)), 'listening');
+      await once(this.#listener.listen(bindIfShared(this.#options)), 'listening');
     } catch (cause) {
       clearInterval(this.#livenessTimer);
       throw listenError(host, port, cause as Error);
