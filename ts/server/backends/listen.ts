@@ -1,8 +1,9 @@
 // What the listeners share to bind their ports, and to explain a failure.
 import type { ListenOptions } from 'node:net';
-import { EraftError } from '../../base/errors.js';
+import { EraftError, type ErrorExplanation } from '../../base/errors.js';
 import { describeNetworkError } from '../../base/network-errors.js';
 import { listenOnSharedPort } from '../../storage/index.js';
+import { formatHostPort } from '../../transport/address.js';
 import { LISTEN_BACKLOG } from '../limits.js';
 import type { BackendOptions } from './backend.js';
 
@@ -22,22 +23,26 @@ export function bindIfShared({ host, port, isPortShared }: ListenAddress) {
 }
 
 /** Explains why a port could not be bound, based on the `code` of the system error `cause`. */
-export function listenError(host: string, port: number, cause: Error): EraftError {
-  const reason = (cause as NodeJS.ErrnoException).code ?? cause.message;
-  if (reason === 'EADDRINUSE') {
-    const inUse = {
-      summary: `cannot listen on ${host}:${port}: the port is in use`,
+export function listenError(host: string, port: number, cause: NodeJS.ErrnoException): EraftError {
+  const code = cause.code === 'EADDRINUSE' ? 'ERAFT_PORT_IN_USE' : 'ERAFT_IO';
+  return new EraftError(code, explain(host, port, cause), { cause });
+}
+
+function explain(host: string, port: number, cause: NodeJS.ErrnoException): ErrorExplanation {
+  const summary = `cannot listen on ${formatHostPort(host, port)}`;
+  if (cause.code === 'EADDRINUSE')
+    return {
+      summary: `${summary}: the port is in use`,
       reason: 'another process, possibly another eraft node, is already listening on it',
       advice: `stop that process (find it with: ss -ltnp 'sport = :${port}'), or use another port; 0 picks a free one`,
     };
-    return new EraftError('ERAFT_PORT_IN_USE', inUse, { cause });
-  }
-  const isPrivileged = reason === 'EACCES' && port > 0 && port < 1024;
-  const explanation = isPrivileged
-    ? 'this process lacks the privilege to bind ports below 1024'
-    : describeNetworkError(cause);
+  if (cause.code === 'EACCES' && port > 0 && port < 1024)
+    return {
+      summary,
+      reason: 'this process lacks the privilege to bind ports below 1024',
+      advice: 'use a port of 1024 or above, or give the process the capability CAP_NET_BIND_SERVICE',
+    };
   const advice =
-    reason === 'EMFILE' ? 'raise the limit on open files (ulimit -n)' : 'choose another address to listen on';
-  const summary = `cannot listen on ${host}:${port}`;
-  return new EraftError('ERAFT_IO', { summary, reason: explanation, advice }, { cause });
+    cause.code === 'EMFILE' ? 'raise the limit on open files (ulimit -n)' : 'choose another address to listen on';
+  return { summary, reason: describeNetworkError(cause), advice };
 }
