@@ -1,7 +1,7 @@
 import type { PeerHello, PeerRefusal } from '../proto/peer-hello.js';
 import { describeTlsError } from '../tls/error-messages.js';
 import { isEncrypted } from '../tls/identity.js';
-import type { HostPort } from './address.js';
+import { formatHostPort, type HostPort } from './address.js';
 import type { TcpConnection } from './tcp-connection.js';
 
 /** The reason why this node refuses a peer, in a private and a public version. */
@@ -37,13 +37,14 @@ export function refusedByPeer({ code, subjectNode, reason }: PeerRefusal, isAuth
 
 /** Describes a TLS or network failure of a dial. `closeReason` is reported if the socket error explains nothing. */
 export function dialError({ host, port }: HostPort, connection: TcpConnection, closeReason: string): PeerError {
+  const address = formatHostPort(host, port);
   const tlsError = describeTlsError(connection.error);
   if (tlsError !== undefined)
-    return refusedLocally({ code: 'ERAFT_TLS', reason: `${host}:${port}: ${tlsError}` }, /* isAuthenticated */ false);
+    return refusedLocally({ code: 'ERAFT_TLS', reason: `${address}: ${tlsError}` }, /* isAuthenticated */ false);
   const cause = closedDuringTlsHandshake(connection)
     ? TLS_HANGUP_MESSAGE
     : (NETWORK_ERRORS[connection.error?.code ?? ''] ?? (closeReason || 'the peer closed the connection'));
-  const reason = `${host}:${port} is unreachable: ${cause}`;
+  const reason = `${address} is unreachable: ${cause}`;
   return { source: 'network', code: 'ERAFT_UNAVAILABLE', reason, isAuthenticated: false };
 }
 
