@@ -5,7 +5,6 @@ import { backupStatus, changeBackup } from '../../backup/http.js';
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB, LIMITS, MiB } from '../../base/limits.js';
-import type { Pool } from '../../base/pool.js';
 import { HTTP_CHANNEL } from '../../base/tracing.js';
 import { CallAbortController } from '../../client/abort.js';
 import { KeyValueClient, type KeyValueClientOptions } from '../../client/key-value-client.js';
@@ -19,10 +18,10 @@ import { UserClients } from '../common/user-clients.js';
 import type { ServerContext } from '../context.js';
 import { parseCredentials } from '../credentials.js';
 import { DrainCounter } from '../drain-counter.js';
-import { progressToKeep } from '../limits.js';
 import type { ListenerService, NodeView, Reports } from '../node-interface.js';
 import { sendCapacityOf } from '../pools.js';
 import { audited } from './audit.js';
+import { holdUnread, writeInPieces } from './backpressure.js';
 import { ConsoleFiles } from './console-files.js';
 import { deleteRange } from './delete-range.js';
 import { listEvents } from './events.js';
@@ -294,24 +293,10 @@ export class HttpApi {
     }
   }
 
-  async #writeChunk(response: BackendResponse, caller: Caller, ...parts: (string | Uint8Array)[]): Promise<void> {
+  #writeChunk(response: BackendResponse, caller: Caller, ...parts: (string | Uint8Array)[]): Promise<void> {
     const buffers = parts.map((part) => (typeof part === 'string' ? Buffer.from(part) : part));
-    const totalBytes = buffers.reduce((sum, { length }) => sum + length, 0);
-    caller.recordBytesSent(totalBytes);
-    // A stream shows progress only by draining, so a client at the minimum rate must finish a piece in each period.
-    const pieceBytes = progressToKeep(totalBytes);
-    let writtenBytes = 0;
-    for (let rest of buffers)
-      while (rest.length > 0) {
-        const slice = rest.subarray(0, pieceBytes - (writtenBytes % pieceBytes));
-        rest = rest.subarray(slice.length);
-        writtenBytes += slice.length;
-        const endsPiece = writtenBytes % pieceBytes === 0 || writtenBytes === totalBytes;
-        if (response.write(slice) || !endsPiece) continue;
-        const release = holdUnread(this.#server.pools.responses, response, totalBytes);
-        await response.drained();
-        release();
-      }
+    for (const { length } of buffers) caller.recordBytesSent(length);
+    return writeInPieces(this.#server.pools.responses, response, buffers);
   }
 
   #findRoute(path: string): Route {
@@ -410,17 +395,6 @@ async function withSlot(
   } finally {
     slots.adjust(-1, fairShare);
   }
-}
-
-/** Counts bytes that the client has not read, until the returned function is called. The pool may abort the response. */
-function holdUnread(pool: Pool, response: BackendResponse, bytes: number): () => void {
-  const holding = pool.open(() => response.destroy());
-  holding.progress = () => response.deliveredBytes ?? 0;
-  holding.progressMin = progressToKeep;
-  holding.connection = response.connection;
-  holding.waitsForNode = () => response.waitsForNode === true;
-  pool.resize(holding, bytes);
-  return () => pool.close(holding);
 }
 
 /** A write must not ignore the header, because its sender relies on a retry being safe. A read may. */

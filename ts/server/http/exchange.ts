@@ -23,12 +23,12 @@ export interface Exchange {
   readonly response: BackendResponse;
   /** The authenticated client, with its permissions and quotas. */
   readonly caller: Caller;
-  /** Aborted when the client disconnects. A request for one key has that of a `CallAbortController`. */
+  /** Aborted when the client disconnects. For /v1/kv, it is the cheaper signal of a `CallAbortController`. */
   readonly signal: AbortSignal;
   /**
    * Writes a chunk of a streamed response, and waits until the client has read enough to accept the next one.
    *
-   * @param parts - They are charged together, and are not copied into one buffer.
+   * @param parts - The consecutive parts of the chunk. They are not joined, so several responses can share one.
    */
   writeChunk(...parts: (string | Uint8Array)[]): Promise<void>;
   /**

@@ -1,5 +1,5 @@
 // Encodes a batch of changes as a server-sent event. A large value is encoded once for all its watchers.
-import { toJsonBytes } from '../../base/bytes.js';
+import { toJsonBytes, toLatin1 } from '../../base/bytes.js';
 import { KiB } from '../../base/limits.js';
 import type { Change } from '../../client/key-value.js';
 import { changeToJson } from '../../client/watch/change-json.js';
@@ -12,23 +12,24 @@ export class WatchEventEncoder {
   /** The latest large values by revision and key, until they are garbage collected. */
   readonly #encoded = new Map<string, WeakRef<{ readonly value: Uint8Array; readonly json: Buffer }>>();
 
-  /** Returns the event in chunks, which the caller must not change. `fields` are its lines before the data. */
+  /** Returns the event in parts, which the caller must not change. `fields` are its lines before the data. */
   encode(fields: string, changes: readonly Change<Uint8Array, Uint8Array>[]): (string | Buffer)[] {
-    const chunks: (string | Buffer)[] = [];
+    const parts: (string | Buffer)[] = [];
     let text = `${fields}data: [`;
     for (const [i, change] of changes.entries()) {
       if (i > 0) text += ',';
       if (change.type === 'put' && !change.collection && change.value.length >= LARGE_VALUE_BYTES) {
+        // The shared JSON of the value becomes the last field, in place of the closing brace after the others.
         const others = JSON.stringify({ ...changeToJson({ ...change, value: EMPTY }), value: undefined });
-        chunks.push(`${text}${others.slice(0, -1)},"value":`, this.#encodeValue(change));
+        parts.push(`${text}${others.slice(0, -1)},"value":`, this.#encodeValue(change));
         text = '}';
       } else text += JSON.stringify(changeToJson(change));
     }
-    return [...chunks, `${text}]\n\n`];
+    return [...parts, `${text}]\n\n`];
   }
 
   #encodeValue({ key, value, revision }: { key: Uint8Array; value: Uint8Array; revision: number }): Buffer {
-    const id = `${revision} ${Buffer.from(key).toString('latin1')}`;
+    const id = `${revision} ${toLatin1(key)}`;
     const known = this.#encoded.get(id)?.deref();
     // A transaction can write a key twice.
     if (known !== undefined && Buffer.compare(known.value, value) === 0) return known.json;

@@ -4,7 +4,7 @@
 
 import { EraftError } from '../../base/errors.js';
 import { onAbort } from '../../client/abort.js';
-import type { WatchOptions } from '../../client/key-value.js';
+import type { Change, WatchOptions } from '../../client/key-value.js';
 import { BOUNDS } from '../../client/range.js';
 import { countCursorShards } from '../../client/watch/cursor.js';
 import type { BackendRequest } from '../backends/backend.js';
@@ -48,12 +48,15 @@ export async function watch(exchange: Exchange, context: HttpContext): Promise<H
     else response.write(':\n\n'); // an empty comment, as a keep-alive
   };
   let keepaliveTimer = clock.after(KEEPALIVE_INTERVAL_MS, keepAlive);
+  // If the loop encoded the event itself, its suspended frame would keep it in memory until the next change.
+  const writeEvent = (fields: string, changes: readonly Change<Uint8Array, Uint8Array>[]) =>
+    exchange.writeChunk(...watchEvents.encode(fields, changes));
   try {
     for await (const { changes, cursor } of kv.watch({ ...options, signal: watchAbort.signal }).batches()) {
       const retry = response.started ? '' : RETRY_FIELD;
       if (!response.started) response.start(200, HEADERS);
       isWaitingForChanges = false;
-      await writeAll(exchange, watchEvents.encode(`${retry}id: ${cursor}\n`, changes));
+      await writeEvent(`${retry}id: ${cursor}\n`, changes);
       // The suspended generators refer to the array, and would keep its values in memory until the next change.
       (changes as unknown[]).length = 0;
       if (response.aborted) break;
@@ -70,11 +73,6 @@ export async function watch(exchange: Exchange, context: HttpContext): Promise<H
   }
   response.end();
   return undefined;
-}
-
-/** Empties `chunks`. */
-async function writeAll(exchange: Exchange, chunks: (string | Buffer)[]): Promise<void> {
-  await exchange.writeChunk(...chunks.splice(0));
 }
 
 /**
