@@ -150,3 +150,8 @@ authNodeTest('a range condition is charged to the quota by its number of keys', 
   const request = 'POST /v1/transact {"ops":[{"delete":"a/1"}],"when":[{"prefix":"a/","count":50000}]}';
   for (const status of [409, 429]) assert.equal((await httpRequest(token, request)).status, status);
 });
+
+authNodeTest('a backup can be downloaded while the lowest key holds a Redis collection', async (node) => {
+  await node.store.redis(['SADD', '\0', 'member']);
+  assert.equal((await node.httpRequest(ROOT_TOKEN, 'GET /v1/snapshot')).status, 200);
+});

@@ -1,11 +1,10 @@
-// /v1/snapshot: POST compacts this node's log, and GET streams a backup
-// (docs/internals/snapshot-format.md).
+// /v1/snapshot: POST compacts this node's log, and GET streams a backup (docs/internals/snapshot-format.md).
 
 import { type Exchange, type HttpContext, requestTimeoutMs, sendHeadersOnly } from './exchange.js';
 import { Query } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
 
-/** An arbitrary key (one zero byte). Reading it confirms that a leader is available. */
+/** An arbitrary key (one zero byte). Looking it up, whatever it holds, confirms that a leader is available. */
 const PROBE_KEY = new Uint8Array(1);
 const HEADERS = { 'Content-Type': 'application/octet-stream' };
 
@@ -27,7 +26,7 @@ export async function streamSnapshot(
   const { request, response, signal } = exchange;
   const timeoutMs = requestTimeoutMs(new Query(request.query, ['timeout']));
   // Without a leader, this read fails before the headers are sent, so the client gets a proper error status.
-  await kv.get(PROBE_KEY, { timeoutMs, signal });
+  await kv.has(PROBE_KEY, { timeoutMs, signal });
   if (request.method === 'HEAD') return sendHeadersOnly(exchange, HEADERS);
   // If a shard has no leader, `backup` waits for one as long as the callback returns true. The timeout restarts after
   // each chunk.
