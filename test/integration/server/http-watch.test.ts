@@ -1,7 +1,8 @@
 // Tests /v1/watch and key expiry against a real node, on both HTTP backends (uWebSockets.js and node:http), with a
 // third-party client for server-sent events.
 import assert from 'node:assert/strict';
-import { on } from 'node:events';
+import { on, once } from 'node:events';
+import { connect } from 'node:net';
 import { describe, test } from 'node:test';
 import { EventSource } from 'eventsource';
 import { Client } from '../../../ts/client/client.js';
@@ -37,6 +38,19 @@ function openWatch(port: number, query: string) {
 
 for (const backend of HTTP_BACKENDS) {
   describe(`watches on ${backend}`, { timeout: TEST_TIMEOUT_MS }, () => {
+    test('a watch whose body arrives during shutdown does not delay it', () =>
+      withTempDir(async (dir) => {
+        const served = await startServedNode(backend, dir, LONG_DRAIN);
+        const socket = connect(served.server.port, '127.0.0.1').on('error', () => undefined);
+        socket.write('POST /v1/watch HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: 1\r\n\r\n');
+        await once(socket, 'data');
+        const closed = served.server.close();
+        socket.write('\n');
+        await closed;
+        socket.destroy();
+        await stopServedNode(served);
+      }));
+
     test('a watch does not delay shutdown, and resumes from Last-Event-ID after a restart', () =>
       withTempDir(async (dir) => {
         let served = await startServedNode(backend, dir, LONG_DRAIN);

@@ -37,7 +37,9 @@ export async function watch(exchange: Exchange, context: HttpContext): Promise<H
   caller.setWatchCount(1);
   const watchAbort = new AbortController();
   // Stop when the client disconnects (`signal`) or the server shuts down (`closing`).
-  const abortListenerRemovers = [exchange.signal, closing].map((signal) => onAbort(signal, () => watchAbort.abort()));
+  const signals = [exchange.signal, closing];
+  if (signals.some(({ aborted }) => aborted)) watchAbort.abort();
+  const abortListenerRemovers = signals.map((signal) => onAbort(signal, () => watchAbort.abort()));
   let isWaitingForChanges = false;
   const keepAlive = (): void => {
     keepaliveTimer = clock.after(KEEPALIVE_INTERVAL_MS, keepAlive);
