@@ -91,12 +91,15 @@ function parseTtl(query: Query): number | undefined {
 }
 
 function parseOperation(query: Query, key: Uint8Array, body: Uint8Array): Operation {
-  const [op, ttlMs, limit] = [query.text('op'), parseTtl(query), Number.MAX_SAFE_INTEGER];
-  if (op === 'append' && ttlMs !== undefined)
-    throw badRequest('append does not accept ttlMs; the key keeps its current TTL');
-  const [min, max] = INCREMENT_BOUNDS.map((name) => query.integer(name, -limit, limit));
-  if (op === 'append') return { append: key, value: body };
+  const op = query.text('op');
+  const ttlMs = parseTtl(query);
+  if (op === 'append') {
+    if (ttlMs !== undefined) throw badRequest('append does not accept ttlMs; the key keeps its current TTL');
+    return { append: key, value: body };
+  }
   if (op !== 'increment') throw badRequest('parameter op must be append, increment or touch');
+  const limit = Number.MAX_SAFE_INTEGER;
+  const [min, max] = INCREMENT_BOUNDS.map((name) => query.integer(name, -limit, limit));
   if (body.length > NUMBER_BYTES_MAX) throw badRequest('the body of an increment must be an integer');
   const digits = toLatin1(body).trim();
   if (min !== undefined && max !== undefined && min > max) throw badRequest('min must not be greater than max');
@@ -117,8 +120,7 @@ function parseConditions({ request }: Exchange, key: Uint8Array): KeyCondition[]
   if (ifMatch === '*') when.push({ key, exists: true });
   else if (ifMatch !== '') when.push({ key, revision: parseEtagRevision(ifMatch, 'If-Match') });
   if (ifNoneMatch === '*') when.push({ key, exists: false });
-  else if (ifNoneMatch !== '' && request.method !== 'GET' && request.method !== 'HEAD')
-    throw badRequest('If-None-Match must be * when writing');
+  else if (ifNoneMatch !== '') throw badRequest('If-None-Match must be * when writing');
   return when;
 }
 

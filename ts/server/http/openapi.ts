@@ -35,7 +35,7 @@ import {
   TTL,
 } from './json-schemas.js';
 import { LOCK_ID_PATTERN, LOCK_TTL_MS } from './lock.js';
-import { Query } from './parse.js';
+import { rejectParameters } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
 import { ELEMENT_CURSOR_PATTERN, PAGE_LIMIT } from './scan.js';
 
@@ -114,7 +114,7 @@ const ODD_COUNT = described(integer(1, VOTERS_MAX), 'An odd number.');
 const FORCE = described(BOOLEAN, 'Confirms a change that reduces fault tolerance.');
 
 export function openApi({ request }: Exchange): HttpResponse {
-  new Query(request.query, []); // rejects any query parameter
+  rejectParameters(request.query);
   return jsonResponse(200, describeApi());
 }
 

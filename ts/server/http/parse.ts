@@ -111,6 +111,11 @@ export class Query {
   }
 }
 
+/** @throws ERAFT_BAD_REQUEST if the query string has any parameter. */
+export function rejectParameters(query: string): void {
+  new Query(query, /* allowedNames */ []);
+}
+
 /** @throws ERAFT_BAD_REQUEST unless `text` is a decimal integer from `min` to `max`. */
 export function requireIntegerInRange(text: string, min: number, max: number, label: string): number {
   const value = /^[+-]?\d{1,16}$/.test(text) ? Number(text) : Number.NaN;

@@ -1,7 +1,7 @@
 // /v1/snapshot: POST compacts this node's log, and GET streams a backup (docs/internals/snapshot-format.md).
 
 import { type Exchange, type HttpContext, requestTimeoutMs, sendHeadersOnly } from './exchange.js';
-import { Query } from './parse.js';
+import { Query, rejectParameters } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
 
 /** An arbitrary key (one zero byte). Looking it up, whatever it holds, confirms that a leader is available. */
@@ -9,7 +9,7 @@ const PROBE_KEY = new Uint8Array(1);
 const HEADERS = { 'Content-Type': 'application/octet-stream' };
 
 export async function createSnapshot({ request }: Exchange, { service }: HttpContext): Promise<HttpResponse> {
-  new Query(request.query, []); // The list of allowed parameters is empty, so this throws if the request has any.
+  rejectParameters(request.query);
   return jsonResponse(200, { index: await service.snapshots.compact() });
 }
 

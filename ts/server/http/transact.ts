@@ -10,6 +10,16 @@ import { badRequest, parseJson, parseObject, Query, requireJsonBytes } from './p
 import { type HttpResponse, jsonResponse } from './problem.js';
 import { chargeAppends, conditionFailed, type HttpWrite } from './writes.js';
 
+/** For each kind of operation, the fields that it accepts besides the one that has its key. */
+const OPERANDS = {
+  put: ['value', 'ttlMs', 'keepTtl'],
+  append: ['value'],
+  delete: [] as string[],
+  increment: ['by', 'min', 'max', 'ttlMs'],
+};
+const OPERATION_KINDS = ['put', 'append', 'delete', 'increment'] as const;
+const OPERATION_FIELDS = [...OPERATION_KINDS, 'value', 'by', 'min', 'max', 'ttlMs', 'keepTtl'];
+
 export async function transact(exchange: Exchange, { selectWriter }: HttpContext): Promise<HttpResponse> {
   const query = new Query(exchange.request.query, ['timeout']);
   if (exchange.request.header('if-match') !== '' || exchange.request.header('if-none-match') !== '')
@@ -19,8 +29,8 @@ export async function transact(exchange: Exchange, { selectWriter }: HttpContext
   const writer = selectWriter(exchange);
   const write = parseTransaction(exchange.body);
   // Only the first operation's shard is checked, even if the transaction spans several shards.
-  for (const operation of write.operations.slice(0, 1))
-    exchange.rejectIfBusyAndLeaderless(operationCommand(operation).key);
+  const [first] = write.operations;
+  if (first !== undefined) exchange.rejectIfBusyAndLeaderless(operationCommand(first).key);
   // As in `WorkMeter`, a range condition is charged for one key more than it expects.
   for (const condition of write.when) {
     if ('count' in condition)
@@ -43,47 +53,29 @@ export function parseTransaction(body: Uint8Array): HttpWrite {
   return { operations: ops.map(parseOperation), when: when.map(parseCondition), returnsResults: true };
 }
 
-function parseBounds(op: Readonly<Record<string, unknown>>, path: string): IncrementBounds {
+function parseIncrementBounds(op: Readonly<Record<string, unknown>>, path: string): IncrementBounds {
   const min = 'min' in op ? parseInteger(op.min, `${path}.min`) : undefined;
   return { min, max: 'max' in op ? parseInteger(op.max, `${path}.max`, min) : undefined };
 }
 
 function parseOperation(value: unknown, index: number): Operation {
   const path = `ops[${index}]`;
-  const op = parseObject(value, path, [
-    'put',
-    'append',
-    'delete',
-    'increment',
-    'value',
-    'by',
-    'min',
-    'max',
-    'ttlMs',
-    'keepTtl',
-  ]);
-  const kinds = ['put', 'append', 'delete', 'increment'].filter((kind) => kind in op);
+  const op = parseObject(value, path, OPERATION_FIELDS);
+  const kinds = OPERATION_KINDS.filter((kind) => kind in op);
   const kind = kinds[0];
   if (kind === undefined || kinds.length > 1)
     throw badRequest(`${path} must have exactly one of put, append, delete, increment`);
   const key = requireJsonBytes(op[kind], `${path}.${kind}`);
-  const operandField = kind === 'increment' ? 'by' : kind === 'delete' ? undefined : 'value';
-  for (const field of ['value', 'by']) {
-    if (field in op && field !== operandField) throw badRequest(`${path}: ${kind} does not accept ${field}`);
-  }
+  const unexpected = Object.keys(op).find((field) => field !== kind && !OPERANDS[kind].includes(field));
+  if (unexpected !== undefined) throw badRequest(`${path}: ${kind} does not accept ${unexpected}`);
   const expiry = 'ttlMs' in op ? { ttlMs: parseInteger(op.ttlMs, `${path}.ttlMs`, /* min */ 1) } : {};
-  if ('ttlMs' in op && (kind === 'delete' || kind === 'append'))
-    throw badRequest(`${path}: ${kind} does not accept ttlMs`);
-  if ('keepTtl' in op && kind !== 'put') throw badRequest(`${path}: ${kind} does not accept keepTtl`);
   const keep = 'keepTtl' in op ? { keepTtl: parseBoolean(op.keepTtl, `${path}.keepTtl`) } : {};
-  if (kind !== 'increment' && ('min' in op || 'max' in op))
-    throw badRequest(`${path}: ${kind} does not accept min or max`);
   if (kind === 'delete') return { delete: key };
   if (kind === 'increment')
     return {
       increment: key,
       by: parseInteger('by' in op ? op.by : 1, `${path}.by`),
-      ...parseBounds(op, path),
+      ...parseIncrementBounds(op, path),
       ...expiry,
     };
   const bytes = requireJsonBytes(op.value, `${path}.value`);

@@ -4,7 +4,7 @@ import type { Users } from '../../client/admin/users.js';
 import { LocalTransport } from '../../client/local-transport.js';
 import { type Rights, TOKEN_MS_MAX, validateRights } from '../../proto/users.js';
 import { type Exchange, type HttpContext, requestTimeoutMs } from './exchange.js';
-import { badRequest, Query } from './parse.js';
+import { badRequest, Query, rejectParameters } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
 
 const NO_STORE_HEADERS = { 'Cache-Control': 'no-store' };
@@ -18,8 +18,7 @@ const PARAMETERS_BY_OP = new Map([
 ]);
 
 export function whoami({ request, caller }: Exchange): HttpResponse {
-  // Constructed only for validation: it throws on any query parameter, because none is allowed.
-  new Query(request.query, []);
+  rejectParameters(request.query);
   return jsonResponse(200, caller.whoami, NO_STORE_HEADERS);
 }
 
