@@ -9,8 +9,9 @@ import type { ConnectionEvents } from './backends/backend.js';
 /** The estimated overhead of one frame or request: its object, its list entry and its callback. */
 export const ITEM_OVERHEAD_BYTES = 256;
 
-/** The limit for one connection. All connections share `TRUNCATED_FRACTION` of the pool's capacity, on top of it. */
+/** One connection's limit on *truncated* frames, of which only the header is queued. */
 const TRUNCATED_FRAMES_MAX = 1_024;
+/** The truncated frames of all connections may exceed the pool's capacity by this fraction. */
 const TRUNCATED_FRACTION = 0.25;
 const TRUNCATED_FRAME_BYTES = FRAME_HEADER_BYTES + ITEM_OVERHEAD_BYTES;
 

@@ -51,6 +51,7 @@ function defaultLimits(shares: MemoryShares, connectionsMax = 16_384) {
     framesInFlightMax: 1_024,
     /** The limit on one connection's watches. */
     watchesMax: 16_384,
+    // The capacities of the pools. `MEMORY_SHARES` says what each holds.
     bytesInFlightTotalMax: shares.requests,
     unreadBytesTotalMax: shares.responses,
     anonymousBytesTotalMax: shares.anonymousResponses,

@@ -7,8 +7,7 @@ import type { PoolUsage } from '../base/pool.js';
 import { memoryUsage } from '../base/process-limits.js';
 import { VERSION } from '../base/version.js';
 import type { HistogramSnapshot, MetricsSnapshot } from '../kv/status/metrics.js';
-import type { RedisCounts } from './listener-stats.js';
-import { addCounts, type ListenerStats } from './listener-stats.js';
+import { addCounts, type ListenerStats, type RedisCounts } from './listener-stats.js';
 
 type Labels = Readonly<Record<string, string | number>>;
 type Sample = readonly [labels: Labels, value: number];
@@ -361,8 +360,8 @@ function writeProcess(out: Exposition, metrics: MetricsSnapshot): void {
   out.gauge('nodejs_heap_size_total_bytes', 'Size of the JavaScript heap', heapTotal);
   out.gauge('nodejs_heap_size_used_bytes', 'Used part of the JavaScript heap, including uncollected garbage', heapUsed);
   out.gauge('nodejs_external_memory_bytes', 'Memory that JavaScript objects hold outside their heap', external);
-  const cpuSeconds = (process.cpuUsage().user + process.cpuUsage().system) / 1e6;
-  out.counter('process_cpu_seconds_total', 'CPU time of the process', cpuSeconds);
+  const { user, system } = process.cpuUsage();
+  out.counter('process_cpu_seconds_total', 'CPU time of the process', (user + system) / 1e6);
   out.gauge('process_open_fds', 'Open file descriptors', metrics.files?.open);
   out.gauge('process_max_fds', 'Maximum number of open file descriptors', metrics.files?.max);
 }

@@ -4,18 +4,21 @@ import type { Clock, Timer } from '../base/clock.js';
 import type { Logger } from '../base/logger.js';
 import { appendTrendPoints, computeTrendPoint, SAMPLE_INTERVAL_MS, type TrendPoint } from '../doctor/trend.js';
 import type { NodeStatus } from '../proto/status.js';
-import type { ServedService } from './node-interface.js';
+import type { NodeView } from './node-interface.js';
 
 const SAMPLES_PER_MINUTE = 60_000 / SAMPLE_INTERVAL_MS;
 /** Evictions are rarer than rejections, so they are reported for longer. */
 const EVICTION_SAMPLES = 10 * SAMPLES_PER_MINUTE;
 
+type StatusSource = Pick<NodeView, 'nodeId' | 'nodeStatuses'>;
+
+/** Running totals of this node: the requests rejected with ERAFT_OVERLOADED, and the connections that pools closed. */
 export type OverloadCounts = Readonly<Record<'rejections' | 'evictions', number>>;
 
 export class TrendRecorder {
   /** One point per sampling interval, with the rates and latencies of that interval. Oldest first. */
   points: readonly TrendPoint[] = [];
-  readonly #node: ServedService;
+  readonly #node: StatusSource;
   readonly #clock: Clock;
   readonly #logger: Logger;
   readonly #countOverloads: () => Promise<OverloadCounts>;
@@ -24,7 +27,7 @@ export class TrendRecorder {
   #previousStatuses: readonly NodeStatus[] = [];
   #timer: Timer | undefined;
 
-  constructor(node: ServedService, clock: Clock, logger: Logger, countOverloads: () => Promise<OverloadCounts>) {
+  constructor(node: StatusSource, clock: Clock, logger: Logger, countOverloads: () => Promise<OverloadCounts>) {
     this.#countOverloads = countOverloads;
     this.#node = node;
     this.#clock = clock;
@@ -32,6 +35,7 @@ export class TrendRecorder {
     this.#tick();
   }
 
+  /** This node's recent rejections and evictions, which are sampled at the same interval. */
   get statusFields(): Partial<NodeStatus> {
     const recentOverloads = this.#increase('rejections', SAMPLES_PER_MINUTE);
     const recentEvictions = this.#increase('evictions', EVICTION_SAMPLES);

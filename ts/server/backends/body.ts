@@ -11,6 +11,7 @@ import { UserQueues } from '../../base/user-queues.js';
 import { HttpProblem } from '../http/problem.js';
 import { MINIMUM_RATE, progressToKeep } from '../limits.js';
 
+/** A body needs no reservation until more than this has arrived. */
 const SMALL_BODY_BYTES = 16 * KiB;
 /** The interval at which a body's progress is checked. */
 const CHECK_MS = MINIMUM_RATE.periodMs / 2;
@@ -141,6 +142,7 @@ export class BodyCollector {
     body.timer = timer;
   }
 
+  /** A check covers half a period, so it requires half the progress. */
   #keepsReservation(body: Body, bytesSinceCheck: number): boolean {
     const isOtherUserWaiting = this.#waiting.userCount > (this.#waiting.has(body.user?.fairShare) ? 1 : 0);
     return !isOtherUserWaiting && bytesSinceCheck >= progressToKeep(body.expectedBytes) / 2;

@@ -35,6 +35,9 @@ export class TurnBudget {
     this.#isTurnEndScheduled = false;
     this.#steps = 0;
     if (this.#queue.length > 0) this.#scheduleTurnEnd();
-    while (this.#queue.length > 0 && this.#steps < STEPS_PER_TURN) if (this.#queue.shift()?.()) this.#steps += 1;
+    while (this.#queue.length > 0 && this.#steps < STEPS_PER_TURN) {
+      const step = this.#queue.shift();
+      if (step?.()) this.#steps += 1;
+    }
   }
 }

@@ -2,7 +2,7 @@ import type { Socket } from 'node:net';
 import { setImmediate } from '../../base/timers.js';
 import { limitTlsRecords } from '../../tls/record-limits.js';
 
-/** Each of these sockets can hold two reads of 64 KiB, and the responses to its pipelined requests. */
+/** The limit for all threads. A socket can hold two reads of 64 KiB, and the responses to its pipelined requests. */
 export const BACKLOGGED_SOCKETS_MAX = 256;
 
 /**
@@ -36,8 +36,8 @@ export class UnauthenticatedSockets {
 
   setBacklogged(socket: Socket, isBacklogged: boolean): void {
     if (!isBacklogged) this.#backlogged.delete(socket);
-    else if (this.#all.has(socket) && this.#backlogged.add(socket).size > this.#backloggedMax)
-      this.#closeFirst(this.#backlogged);
+    else if (this.#all.has(socket)) this.#backlogged.add(socket);
+    if (this.#backlogged.size > this.#backloggedMax) this.#closeFirst(this.#backlogged);
   }
 
   /** Returns false if there is no socket to close. */
@@ -47,7 +47,8 @@ export class UnauthenticatedSockets {
 
   #closeFirst([oldest]: Set<Socket>): boolean {
     if (oldest === undefined) return false;
-    this.delete(oldest.destroy());
+    oldest.destroy();
+    this.delete(oldest);
     return true;
   }
 }

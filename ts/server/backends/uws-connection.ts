@@ -6,7 +6,7 @@ import type { UwsSocket } from './uws-loader.js';
 
 /** The result of `UwsSocket.send` for a message that did not fit in the send buffer. */
 const SEND_DROPPED = 2;
-/** The library's own pings are empty. */
+/** The payload of the ping of `closeAfterDelivery`. It identifies the pong, as the library's own pings are empty. */
 const LAST_PING = 'last';
 
 /**

@@ -55,7 +55,8 @@ export class UwsBackendRequest implements BackendRequest {
   }
 
   body(bytesMax: number, user?: Holder): Promise<Uint8Array> {
-    const [native, response] = [this.#nativeResponse, this.#response];
+    const native = this.#nativeResponse;
+    const response = this.#response;
     return this.#bodyCollector.read(this.header('content-length'), bytesMax, user, {
       subscribe(body) {
         response.setAbortListener(() => body.abort());

@@ -2,15 +2,19 @@
 // accepting requests, even after `Connection: close`, and reports a full socket only when it is given a body through
 // `tryEnd`. Responses that have no body or that close the connection cannot use that method. The server therefore
 // closes the connection by force after a random sample of those responses. It cannot count them per connection instead,
-// because the library does not identify the connection of a request.
+// because the library's API does not identify the connection of a request.
 import type { ResponseHeaders } from './backend.js';
 import type { UwsResponse } from './uws-loader.js';
 
 /** On average, one in this many such responses closes its connection. Each is smaller than about 1 KiB. */
 const RESPONSES_PER_CONNECTION = 256;
-/** The first responses of a process are not sampled, so that a lightly used server behaves deterministically. */
+/**
+ * The first responses of a thread are not sampled, so that a lightly used server behaves deterministically. This state
+ * and `Math.random` are not injected, because the simulator does not run this backend.
+ */
 let exemptResponses = 4_096;
 
+/** Counts one such response, and returns true if it is in the sample. */
 export function shouldEndConnection(): boolean {
   return --exemptResponses < 0 && Math.random() * RESPONSES_PER_CONNECTION < 1;
 }

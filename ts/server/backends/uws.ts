@@ -12,7 +12,7 @@
 // - With TLS, sending from a message's callback can discard input, so `TlsSendScheduler` postpones it.
 // - An HTTP write that overflows the cork buffer is lost if the socket is full, so streams are written in pieces.
 // - Unread HTTP responses are buffered without limit, so bodies are sent with `tryEnd`; see uws-unread-responses.ts.
-// - All pipelined requests of a read are delivered at once, so those without a token are limited by deferring responses.
+// - All pipelined requests of a read are delivered at once, so those without a token get deferred responses.
 // - It accepts connections in a loop until none is waiting, and only closing the listening socket ends that loop.
 //
 // SAFETY: connections without a token can neither exhaust the node nor keep new clients out.
@@ -106,22 +106,21 @@ export class UwsBackend implements HttpBackend {
   }
 
   #addApp(app: UwsApp): void {
-    const [uws, options, handlers] = [this.#uws, this.#options, this.#handlers];
-    const { limits, sockets } = options;
+    const { limits, sockets, webSocketPath, frameBytesMax } = this.#options;
     this.#apps.push(app);
     // Despite its name, `filter` registers a listener: `change` is 1 when a socket opens, and -1 when it closes.
     app.filter((socket, change) => (change > 0 ? this.#onSocketOpened(socket) : this.#onSocketClosed(socket)));
-    app.ws<UserData>(options.webSocketPath, {
-      maxPayloadLength: options.frameBytesMax,
+    app.ws<UserData>(webSocketPath, {
+      maxPayloadLength: frameBytesMax,
       maxBackpressure: limits.bufferedBytesMax,
       closeOnBackpressureLimit: true,
       idleTimeout: IDLE_SECONDS,
       sendPingsAutomatically: true,
-      compression: uws.DISABLED,
+      compression: this.#uws.DISABLED,
       upgrade: (response, request, context) => this.#upgrade(response, request, context),
       open: (socket) => {
         const { connection } = socket.getUserData();
-        connection.onOpen(socket, handlers.onOpen(connection));
+        connection.onOpen(socket, this.#handlers.onOpen(connection));
       },
       message: (socket, message, isBinary) =>
         socket.getUserData().connection.onMessage(new Uint8Array(message), isBinary),
@@ -192,14 +191,14 @@ export class UwsBackend implements HttpBackend {
   /** @throws EraftError ERAFT_PORT_IN_USE or ERAFT_IO if the port cannot be bound. */
   async listen(): Promise<void> {
     const { host, port, isPortShared } = this.#options;
-    for (let attempt = 1; !this.#listenSocket; attempt += 1) {
+    for (let attempt = 1; ; attempt += 1) {
       const probe = isPortShared ? { address: host, port, error: undefined } : await probePort(host, port);
       this.#ipAddress = probe.address;
       if (probe.error === undefined) this.#listenAt(probe.port);
+      if (this.#listenSocket) return;
       // Another process may have taken the port after the probe.
       const shouldRetry = probe.error === undefined && port === 0 && attempt < PORT_ATTEMPTS_MAX;
-      // On success, the loop's condition ends the loop.
-      if (this.#listenSocket || shouldRetry) continue;
+      if (shouldRetry) continue;
       await this.close();
       throw listenError(host, port, probe.error ?? Object.assign(new Error('taken'), { code: 'EADDRINUSE' }));
     }

@@ -8,6 +8,7 @@ const CALLERS_MAX = 16_384;
 
 interface Calls<T> {
   readonly running: Promise<T>;
+  /** Starts when `running` has settled, and then replaces this entry. */
   next?: Promise<T>;
   callerCount: number;
 }
@@ -26,19 +27,25 @@ export function shareCalls<Args extends unknown[], T>(
   const start = (key: string, args: Args): Promise<T> => {
     const calls: Calls<T> = { running: call(...args), callerCount: 1 };
     callsByArgs.set(key, calls);
-    const onSettled = () => calls.next === undefined && callsByArgs.delete(key);
+    const onSettled = (): void => {
+      if (calls.next === undefined) callsByArgs.delete(key);
+    };
     calls.running.then(onSettled, onSettled);
     return calls.running;
   };
   return (...args) => {
     const key = JSON.stringify(args);
     const calls = callsByArgs.get(key);
-    if (calls === undefined ? callsByArgs.size >= ARGUMENT_LISTS_MAX : ++calls.callerCount > CALLERS_MAX)
-      return Promise.reject(new EraftError('ERAFT_OVERLOADED', 'too many such requests are pending; retry later'));
-    if (calls === undefined) return start(key, args);
+    if (calls === undefined) return callsByArgs.size < ARGUMENT_LISTS_MAX ? start(key, args) : rejectAsOverloaded();
+    calls.callerCount += 1;
+    if (calls.callerCount > CALLERS_MAX) return rejectAsOverloaded();
     if (shared === 'running') return calls.running;
     const startNext = () => start(key, args);
     calls.next ??= calls.running.then(startNext, startNext);
     return calls.next;
   };
+}
+
+function rejectAsOverloaded(): Promise<never> {
+  return Promise.reject(new EraftError('ERAFT_OVERLOADED', 'too many such requests are pending; retry later'));
 }

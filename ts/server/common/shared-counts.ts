@@ -4,6 +4,7 @@ import { SLOT_KINDS } from '../../kv/auth/quota.js';
 
 const NAMES = [
   ...SLOT_KINDS,
+  /** The TCP connections of both ports, and then those of each. */
   'sockets',
   'httpSockets',
   'redisSockets',
@@ -15,9 +16,11 @@ const NAMES = [
   'redisLastClientId',
   /** Orders the events of different threads. */
   'redisLastTicket',
+  /** The last reading of the `ArrivalClock`. */
   'redisArrivalClockUs',
 ] as const;
 
+/** Creates the counts, or joins those of another thread, given their `memory`. */
 export const sharedCounts = (memory?: SharedArrayBuffer) => sharedNumbers(NAMES, memory);
 
 export type SharedCounts = ReturnType<typeof sharedCounts>;
@@ -43,7 +46,8 @@ export class SocketCount {
 
   /** Counts a new socket even if it exceeds a limit, and returns false then. */
   add(): boolean {
-    const [ofPort, total] = [this.#ofPort.add(1), this.#total.add(1)];
+    const ofPort = this.#ofPort.add(1);
+    const total = this.#total.add(1);
     return ofPort <= this.#portMax && total <= this.#totalMax;
   }
 

@@ -17,9 +17,13 @@ export class UserClients<Client extends KeyValueClient> {
   readonly #queueBytesMax: number;
   readonly #restrictedBatchesMax: number;
   readonly #inUse: () => readonly Client[];
+  /** The key of the administrators' client is undefined. */
   readonly #byUser = new Map<string | undefined, Client>();
 
-  /** @param memoryBytes - The listener's memory for requests. A queue has room for all that it admits during an outage. */
+  /**
+   * @param memoryBytes - The listener's memory for requests. A queue has room for all that it admits during an outage.
+   * @param inUse - Returns the clients that connections or requests are using, and that must therefore stay open.
+   */
   constructor(open: Open<Client>, memoryBytes: number, threadCount: number, inUse: () => readonly Client[]) {
     this.#open = open;
     this.#queueBytesMax = Math.max(memoryBytes, CALL_DEFAULTS.queueBytesMax);
@@ -28,6 +32,7 @@ export class UserClients<Client extends KeyValueClient> {
   }
 
   of(caller: Caller | undefined): Client {
+    // Only a restricted user has a `fairShare`.
     const user = caller?.fairShare && caller.name;
     const existing = this.#byUser.get(user);
     if (existing !== undefined) return existing;
@@ -49,8 +54,8 @@ export class UserClients<Client extends KeyValueClient> {
   }
 
   /**
-   * Discards the commands that are unfinished after `timeoutMs`, once their connections have closed. They would otherwise be sent again when the
-   * quorum returns, long after their clients have repeated them on another node.
+   * Call this once the connections have closed. Commands that are unfinished after `timeoutMs` are discarded. They
+   * would otherwise be sent again when the quorum returns, long after their senders have repeated them on another node.
    */
   async closeAll(timeoutMs = 1): Promise<void> {
     const clients = [...this.#byUser.values()];

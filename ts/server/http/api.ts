@@ -73,6 +73,7 @@ interface Route {
 
 const LEADERLESS =
   'a shard that this request needs has no leader, and too many requests are already waiting; retry later';
+/** The limit on concurrent requests to /v1/users. */
 const USER_REQUESTS_MAX = 256;
 /** What a short request is charged in addition to its target and its body. */
 const REQUEST_OVERHEAD_BYTES = KiB;
@@ -80,6 +81,8 @@ const REQUEST_OVERHEAD_BYTES = KiB;
 const CLEANUP_MS = 500;
 /** The limit on the body of a transaction or a read of several keys. */
 const JSON_BODY_BYTES_MAX = 4 * MiB;
+/** Only a small response may close its connection, because uWebSockets.js sends that one without backpressure. */
+const LAST_RESPONSE_BYTES_MAX = 16 * KiB;
 const NO_BODY = new Uint8Array(0);
 /** POST requests that read or wait. Like a GET, they end when their credentials are revoked. */
 const REVOCABLE_PATHS: ReadonlySet<string> = new Set(['/v1/get', '/v1/watch', '/v1/lock/acquire']);
@@ -190,6 +193,7 @@ export class HttpApi {
    * response.
    */
   async #respond(request: BackendRequest, response: BackendResponse): Promise<number> {
+    // A real AbortController costs too much for a request for one key.
     const abort = request.path.startsWith(KEY_QUERY_PATH) ? new CallAbortController() : new AbortController();
     response.onAborted = () => abort.abort();
     let result: HttpResponse | undefined;
@@ -213,8 +217,7 @@ export class HttpApi {
     if (result !== undefined && response.started) response.destroy();
     const unsent = response.started || response.aborted ? undefined : result;
     if (unsent !== undefined) {
-      // The uWebSockets.js backend sends a last response without backpressure, so that must be a small one.
-      const isLast = (this.isDraining || this.#isClosing) && unsent.body.length <= 16 * KiB;
+      const isLast = (this.isDraining || this.#isClosing) && unsent.body.length <= LAST_RESPONSE_BYTES_MAX;
       response.send(unsent.status, isLast ? { ...unsent.headers, Connection: 'close' } : unsent.headers, unsent.body);
     }
     if (response.isFinished) return statusCode;
@@ -366,6 +369,7 @@ export function buildRoutes({ limits, counts }: Pick<ServerContext, 'limits' | '
     ['/v1/events', route({ GET: listEvents }, requests)],
     ['/v1/status', route({ GET: status })],
     ['/v1/openapi.json', route({ GET: openApi }, requests)],
+    // `#dispatch` answers these two before authentication. Their routes say which methods they allow.
     ['/health', route({ GET: (_, { service }) => health(service) })],
     ['/ready', route({ GET: ({ request }, { service }) => ready(service, request.query) })],
     ['/metrics', route({ GET: metrics })],

@@ -11,10 +11,10 @@ import { jsonEntry } from './writes.js';
 const PARAMETERS = [...BOUNDS, 'reverse', 'limit', 'keysOnly', ...READ_PARAMETERS];
 /** The number of entries in a response of /v1/scan/page. */
 export const PAGE_LIMIT = { default: 100, max: 1_000 };
-/** The cursor of a page of the elements of a collection. */
-export const ELEMENT_CURSOR_PATTERN = /^[0-9]{1,20}(-[0-9]{1,20})?$/;
 /** Such a response also ends at this size of keys and values, but has at least one entry. */
 const PAGE_BYTES = 1 * MiB;
+/** The cursor of a page of the elements of a collection. */
+export const ELEMENT_CURSOR_PATTERN = /^[0-9]{1,20}(-[0-9]{1,20})?$/;
 /** Lines are sent in chunks of about this size. */
 const CHUNK_CHARS = 64 * 1024;
 const HEADERS = { 'Content-Type': 'application/x-ndjson' };

@@ -27,7 +27,9 @@ import type { DirectReads } from '../../threads/direct-reads.js';
 const BARRIER_WAIT_MS_MAX = 250;
 /** A thread reports at most one read in this time, with the number of keys read in its group since the last one. */
 const METER_INTERVAL_MS = 10;
-const [GROUP_OFFSET, DEADLINE_OFFSET] = [4, 12];
+/** Fields of the frame header. They are accessed in place, because `readFrameHeader` allocates. */
+const GROUP_OFFSET = 4;
+const DEADLINE_OFFSET = 12;
 
 export interface DirectReadQueueDeps extends Pick<KvService, 'readBarrier' | 'meterReads'> {
   readonly storage: Pick<DirectReads, 'roleIn' | 'leaseLogTime' | 'readBatches' | 'countRead'>;
@@ -43,7 +45,7 @@ export class DirectReadQueue implements BatchReader {
   readonly #executor: PlainReadExecutor<PlainRead>;
   /** The keys that were read in each group that this node leads, and that the node has not been told about. */
   readonly #unmeteredKeys = new Map<number, number>();
-  #meterAt = 0;
+  #nextMeterAt = 0;
 
   constructor(deps: DirectReadQueueDeps) {
     const { storage, clock } = deps;
@@ -95,7 +97,7 @@ export class DirectReadQueue implements BatchReader {
     }
   }
 
-  /** Also for the reads that a lease has not covered, such as those of a key that is being written all the time. */
+  /** For reads without a lease, and for those that it has not covered, such as of a key that is constantly written. */
   #awaitBarrier(group: number, reads: PlainRead[]): void {
     if (this.#deps.storage.roleIn(group) !== 'leader') {
       this.#send(reads);
@@ -104,6 +106,7 @@ export class DirectReadQueue implements BatchReader {
     const { clock } = this.#deps;
     const startedAt = clock.now();
     let waitMs = BARRIER_WAIT_MS_MAX;
+    // A read keeps half of its time for being sent as a request. A deadline of zero means that it has none.
     for (const { frame } of reads) waitMs = Math.min(waitMs, u32At(frame, DEADLINE_OFFSET) / 2 || waitMs);
     const finish = (barrier?: ReadBarrier): void => {
       timer.cancel();
@@ -132,14 +135,15 @@ export class DirectReadQueue implements BatchReader {
     }
   }
 
+  /** Tells the Raft thread about the load of a group that it leads, because it does not see these reads. */
   #meter(group: number, batch: Uint8Array, keyCount: number): void {
     const { storage, clock, meterReads } = this.#deps;
     if (storage.roleIn(group) !== 'leader') return;
     const total = (this.#unmeteredKeys.get(group) ?? 0) + keyCount;
     const now = clock.now();
-    this.#unmeteredKeys.set(group, now < this.#meterAt ? total : 0);
-    if (now < this.#meterAt) return;
-    this.#meterAt = now + METER_INTERVAL_MS;
+    this.#unmeteredKeys.set(group, now < this.#nextMeterAt ? total : 0);
+    if (now < this.#nextMeterAt) return;
+    this.#nextMeterAt = now + METER_INTERVAL_MS;
     meterReads(group, new Uint8Array(batch), total);
   }
 }

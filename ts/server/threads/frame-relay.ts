@@ -48,6 +48,7 @@ export class FrameRelay {
   }
 
   send(frame: Uint8Array, requester: Requester): void {
+    // A cancellation cannot be rejected, because it has no response of its own.
     if (frame[0] !== FRAME.cancelWatch && this.isBacklogged) {
       const { group, request } = readFrameHeader(frame);
       const message = "this node's Raft thread has not yet read earlier requests; retry later";
@@ -78,12 +79,15 @@ export class FrameRelay {
   /** Called after each batch of responses. */
   publishPoolCapacity(): void {
     const index = SEND_CAPACITIES.indexOf(this.#poolCapacity());
-    if (index < Atomics.exchange(this.#data.sendCapacity, 0, index)) this.#link.notifyLatest('resume', 'resumeReads');
+    const previousIndex = Atomics.exchange(this.#data.sendCapacity, 0, index);
+    const hasGrown = index < previousIndex;
+    if (hasGrown) this.#link.notifyLatest('resume', 'resumeReads');
   }
 
   /** Called whenever a client has read responses. */
   onResponsesRead(): void {
-    const isConstrained = this.#constrained.size > 0 || Atomics.load(this.#data.sendCapacity, 0) !== 0;
+    const published = SEND_CAPACITIES[Atomics.load(this.#data.sendCapacity, 0)];
+    const isConstrained = this.#constrained.size > 0 || published !== 'any';
     if (!isConstrained || this.#isResumeScheduled) return;
     this.#isResumeScheduled = true;
     setImmediate(() => {

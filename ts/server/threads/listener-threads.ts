@@ -51,7 +51,7 @@ interface Thread {
   readonly methods: Partial<RaftThreadMethods>;
   readonly exited: Promise<void>;
   readonly fail: (cause: unknown) => void;
-  /** The age of the unanswered ping. Intervals are counted instead of time, so that a pause of the process is not. */
+  /** The age of the unanswered ping. It is measured in intervals, so that a pause of the process does not count. */
   silentIntervals: number;
   relay?: NodeRelay;
   /** The thread's latest counters. Set once it listens. */

@@ -86,18 +86,16 @@ class ListenerThread {
 
   #listen(addresses: ListenerAddresses, tlsCopy: TlsCopy | undefined): Promise<BoundPorts> {
     const { threadCount, limits, countsMemory } = this.#data;
-    const [logger, siblings, counts] = [this.#logger, this.#siblings, sharedCounts(countsMemory)];
-    const tls = tlsCopy && TlsContext.fromCopy(tlsCopy, this.#clocks.clock, logger);
-    this.#tls = tls;
+    this.#tls = tlsCopy && TlsContext.fromCopy(tlsCopy, this.#clocks.clock, this.#logger);
     this.#listeners = new Listeners({
       ...this.#clocks,
       addresses,
-      tls,
-      siblings,
+      tls: this.#tls,
+      siblings: this.#siblings,
       threadCount,
       limits,
-      counts,
-      logger,
+      counts: sharedCounts(countsMemory),
+      logger: this.#logger,
       random: undefined,
     });
     return this.#listeners.listen();

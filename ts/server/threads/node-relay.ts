@@ -15,6 +15,7 @@ import { type ThreadLink, UNREAD_BYTES_MAX } from '../../threads/link.js';
 import type { Reports } from '../node-interface.js';
 import {
   type ConnectionFields,
+  END_OF_CONNECTION,
   type ListenerMethods,
   type ListenerThreadData,
   type MirroredState,
@@ -25,8 +26,8 @@ import {
 /** Stands in for a `Requester` on the listener thread. */
 class RemoteRequester implements Requester {
   alive = true;
-  isShared = false;
-  user: string | undefined;
+  readonly isShared: boolean;
+  readonly user: string | undefined;
   caller: Caller | undefined;
   /** True if the credentials were revoked before the connection's first frame arrived here. */
   isRejected = false;
@@ -35,7 +36,10 @@ class RemoteRequester implements Requester {
   readonly #id: number;
   readonly #relay: NodeRelay;
 
-  constructor(id: number, relay: NodeRelay) {
+  constructor(id: number, relay: NodeRelay, { isShared, user, sendCapacity }: ConnectionFields) {
+    this.isShared = isShared;
+    this.user = user;
+    this.reportedCapacity = sendCapacity;
     this.#id = id;
     this.#relay = relay;
   }
@@ -83,7 +87,7 @@ export class NodeRelay {
   onFrame(connectionId: number, frame: Uint8Array): void {
     const requester = this.#requesters.get(connectionId);
     if (requester === undefined) return;
-    if (frame.length === 0) this.#release(connectionId, requester);
+    if (frame.length === END_OF_CONNECTION.length) this.#release(connectionId, requester);
     else if (!requester.isRejected && !requester.caller?.isClosed) this.#service.handle(frame, requester);
     else if (frame[0] !== FRAME.cancelWatch) {
       const { group, request } = readFrameHeader(frame);
@@ -184,10 +188,10 @@ export class NodeRelay {
     };
   }
 
-  #open(connectionId: number, { login, isShared, user, sendCapacity }: ConnectionFields): void {
-    const requester = new RemoteRequester(connectionId, this);
+  #open(connectionId: number, fields: ConnectionFields): void {
+    const requester = new RemoteRequester(connectionId, this, fields);
     this.#requesters.set(connectionId, requester);
-    Object.assign(requester, { isShared, user, reportedCapacity: sendCapacity });
+    const { login } = fields;
     if (login === undefined) return;
     const caller = this.#service.access.callerForLogin(login);
     // The listener thread may not have learned of a change of the user yet, and closes the connection when it does. The

@@ -100,6 +100,7 @@ export class RemoteService implements Omit<ListenerService, keyof ServedNodeStat
     const hasNewLeader = JSON.stringify(state.leaderNotice) !== JSON.stringify(this.#state.leaderNotice);
     const { access, ...fields } = state;
     this.#state = state;
+    // This is how the service gets the fields of `ServedNodeState`, and `isStopped`.
     Object.assign(this, fields);
     this.#accounts?.markConfirmed(access.confirmedAt);
     if (hasNewLeader) for (const listener of this.#leaderListeners) listener(state.leaderNotice);
@@ -145,7 +146,8 @@ export class RemoteService implements Omit<ListenerService, keyof ServedNodeStat
   /** A jump of the local wall clock counts only once the Raft thread has accepted it. */
   get #unixMs(): number {
     const { access, readAt } = this.#state;
-    const [extrapolated, local] = [access.unixMs + this.#clock.now() - readAt, Date.now()];
+    const extrapolated = access.unixMs + this.#clock.now() - readAt;
+    const local = Date.now();
     return Math.abs(local - extrapolated) <= WALL_CLOCK_TOLERANCE_MS ? local : Math.floor(extrapolated);
   }
 
