@@ -2,6 +2,7 @@ import type { Clock, Random, Timer } from './clock.js';
 
 /** Caps the exponent, so that the delay stays finite however many attempts fail. */
 const DOUBLINGS_MAX = 30;
+const TIMEOUT_FACTOR_MAX = 8;
 
 export interface BackoffOptions {
   /** The first delay, before jitter is applied. */
@@ -67,11 +68,11 @@ export class Backoff {
 
 /** Scales the timeouts of a step that each retry repeats from its start, so that a slow step eventually succeeds. */
 export class TimeoutScale {
-  /** From 1 to 8. */
+  /** The caller multiplies its timeout by this. */
   factor = 1;
 
   onTimeout(): void {
-    this.factor = Math.min(8, 2 * this.factor);
+    this.factor = Math.min(TIMEOUT_FACTOR_MAX, 2 * this.factor);
   }
 
   /** A step that has needed the additional time keeps it, or else every other attempt would fail. */

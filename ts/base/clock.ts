@@ -8,7 +8,10 @@ export interface Timer {
 export interface Clock {
   /** Returns monotonic time in fractional milliseconds, from an arbitrary origin. */
   now(): number;
-  /** Calls `callback` once, after at least `ms` milliseconds. */
+  /**
+   * Calls `callback` once, after `ms` milliseconds. The caller must keep `ms` at or below 2^31 - 1 (24.8 days), because
+   * Node.js runs a longer timer after 1 ms.
+   */
   after(ms: number, callback: () => void): Timer;
   /** Calls `callback` once at the end of this event-loop turn, after pending I/O events have been handled. */
   endOfTurn(callback: () => void): void;

@@ -16,6 +16,7 @@ interface KnownHost {
   readonly addresses: Addresses;
   /** Before this time, the addresses are used without a lookup. */
   readonly refreshAt: number;
+  /** The connection attempts so far, which selects the address to try first. */
   attempts: number;
 }
 

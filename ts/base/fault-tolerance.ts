@@ -44,7 +44,8 @@ export function describeToleranceLoss(before: FaultTolerance, after: FaultTolera
  * @param down - The unreachable nodes among the voters after the change.
  */
 export function toleranceLossError(loss: string, after: FaultTolerance, down: readonly number[]): EraftError {
-  const [nodes, verb] = [formatIdList('node', down), down.length === 1 ? 'is' : 'are'];
+  const nodes = formatIdList('node', down);
+  const verb = down.length === 1 ? 'is' : 'are';
   const advice = `Start ${nodes}. If a node is permanently lost, remove that one first: eraft node remove ${down[0]}`;
   const message = down.length === 0 ? loss : `${loss}, while ${nodes} ${verb} unreachable. ${advice}`;
   return new EraftError(after.nodes < 0 ? 'ERAFT_BAD_REQUEST' : 'ERAFT_NEEDS_FORCE', message);

@@ -23,7 +23,7 @@ export function formatCount(count: number, singular: string, plural = `${singula
 
 const LISTED_IDS_MAX = 8;
 
-/** Formats ids with their noun: "node 1", "nodes 1, 2 and 3". A long list ends with "and N more". */
+/** Formats one or more ids with their noun: "node 1", "nodes 1, 2 and 3". A long list ends with "and N more". */
 export function formatIdList(noun: string, ids: readonly number[]): string {
   if (ids.length === 1) return `${noun} ${ids[0]}`;
   const listed = ids.slice(0, Math.min(LISTED_IDS_MAX, ids.length - 1));

@@ -1,4 +1,5 @@
-// Rejects unknown options and suggests the likely name, because a misspelled option would otherwise go unnoticed.
+// Validates the names, types and values of options. An unknown name is rejected with a suggestion, because a misspelled
+// option would otherwise go unnoticed.
 
 import { describeValue, typeName } from './bytes.js';
 import { closestMatch } from './closest-match.js';
@@ -96,7 +97,7 @@ export type Overrides<T> = { readonly [Name in keyof T]?: T[Name] | undefined };
  * Returns `defaults` with the values that `overrides` has for the same names. Other names in it are ignored.
  *
  * @param mayBeZero - The names whose minimum is 0 instead of 1.
- * @throws {@link EraftError} `ERAFT_CONFIG` if a value is not such an integer.
+ * @throws {@link EraftError} `ERAFT_CONFIG` if a value is not an integer, or is below its minimum.
  */
 export function withOverrides<T extends Record<string, number>>(
   defaults: T,

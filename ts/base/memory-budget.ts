@@ -113,7 +113,8 @@ export interface AvailableMemory {
 }
 
 function availableMemory(): AvailableMemory {
-  const [machineBytes, limitBytes] = [totalmem(), processMemoryLimit()];
+  const machineBytes = totalmem();
+  const limitBytes = processMemoryLimit();
   return { machineBytes, limitBytes: limitBytes < machineBytes ? limitBytes : undefined };
 }
 

@@ -8,7 +8,7 @@ const USER_FACTOR = 3;
 const GROUP_MINIMUM = 1 / 16;
 /** Together, these minimums may raise the usage to this multiple of the capacity. */
 const OVERDRAFT_MAX = 1.25;
-/** The fraction of a pool that is spared because it waits for the node. A client can make such a wait last forever. */
+/** Holdings that wait for the node are spared only up to this fraction, as a client can make that last forever. */
 const WAITING_MAX = 1 / 16;
 
 /**
@@ -120,7 +120,7 @@ export class Pool {
     );
   }
 
-  /** Takes a positive `amount`, or returns a negative one. */
+  /** Takes `amount` from the pool, or gives it back if it is negative. */
   adjust(amount: number, { fairShare, group }: Holder = ANONYMOUS, items = 0): void {
     this.used += amount;
     this.items += items;

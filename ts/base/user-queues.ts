@@ -1,4 +1,4 @@
-/** One FIFO queue per user, served round-robin. An undefined user stands for all anonymous clients. */
+/** One FIFO queue per user, served round-robin. An undefined user stands for all clients without a `fairShare`. */
 export class UserQueues<T> {
   /** The user whose turn is next comes first. No set is empty. */
   readonly #queues = new Map<object | undefined, Set<T>>();
@@ -24,12 +24,16 @@ export class UserQueues<T> {
     return this.#queues.values();
   }
 
-  /** Offers each user's oldest item until one is refused. `tryServe` must delete an item for which it returns true. */
+  /**
+   * Offers the users' oldest items in turn, until each user has none left or has had one refused. `tryServe` must
+   * delete an item for which it returns true.
+   */
   serve(tryServe: (item: T) => boolean): void {
     for (const [user, queue] of this.#queues) {
       const [first] = queue;
-      // The loop visits a user again after the others, if it has been moved to the end.
-      if (tryServe(first as T) && this.#queues.delete(user)) this.#queues.set(user, queue);
+      if (!tryServe(first as T)) continue;
+      // A user who has more items moves to the end, where this loop visits it again.
+      if (this.#queues.delete(user)) this.#queues.set(user, queue);
     }
   }
 }
