@@ -145,8 +145,10 @@ export class TlsAcceptor {
       this.#reject(socket, reason);
       return;
     }
-    if (socket.authorized)
-      this.#authenticatedSockets.add(socket.once('close', () => this.#authenticatedSockets.delete(socket)));
+    if (socket.authorized) {
+      this.#authenticatedSockets.add(socket);
+      socket.once('close', () => this.#authenticatedSockets.delete(socket));
+    }
     this.#admit(socket);
   }
 

@@ -63,7 +63,7 @@ export async function readPems(options: ClientTlsOptions): Promise<PemTexts> {
 /**
  * Parses the PEM texts, and checks the key, the validity period and, for a node, its identity and chain.
  *
- * @param expectedNodeId - The node that the certificate must name, or zero for any node. It must then also chain to a
+ * @param expectedNodeId - The node that the certificate must name, or `ANY_NODE`. It must then also chain to a
  *   root in `ca`. Undefined skips both checks, because no peer will verify the certificate.
  * @throws {@link EraftError} `ERAFT_TLS` if a check fails.
  */
@@ -84,7 +84,8 @@ export function credentialsFromPem(
       throw invalidPemError(options, field, 'lacks a line break between two certificates');
     return orThrow(field, 'is not a complete PEM certificate', () => parseCertificates(pems[field]));
   };
-  const [authorities, [leaf, ...intermediates]] = [parseCertificateField('ca'), parseCertificateField('cert')];
+  const authorities = parseCertificateField('ca');
+  const [leaf, ...intermediates] = parseCertificateField('cert');
   const chain = leaf === undefined ? [] : buildChain(leaf, intermediates, authorities);
   if (leaf !== undefined) {
     const key = orThrow('key', 'is not a complete, unencrypted PEM private key', () =>
@@ -142,6 +143,7 @@ function buildChain(
     certificates.toSorted((a, b) => expiryOf(b) - expiryOf(a)),
   );
   const chain = [leaf];
+  // The loop also visits the issuers that it appends.
   for (const last of chain) {
     const issuer = issuers.find((other) => last.checkIssued(other) && last.verify(other.publicKey));
     if (issuer !== undefined && !chain.includes(issuer) && chain.length < CHAIN_LENGTH_MAX) chain.push(issuer);

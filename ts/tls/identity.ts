@@ -15,6 +15,9 @@ const NODE_NAME_PATTERN = /^eraft-node-([1-9]\d{0,9})$/;
 /** The extended key usages serverAuth and clientAuth. A node needs both. */
 const NODE_KEY_USAGE_OIDS = ['1.3.6.1.5.5.7.3.1', '1.3.6.1.5.5.7.3.2'];
 
+/** As the expected id of a certificate, accepts that of any node. No node has this id. */
+export const ANY_NODE = 0;
+
 /** Follows the words "the certificate". */
 export const NOT_A_NODE_MESSAGE =
   'is not a node certificate, which needs the common name eraft-node-ID and the usages serverAuth and clientAuth. Create one with eraft cert node';
@@ -40,12 +43,12 @@ export function certificateNodeId(certificate: PeerCertificate): number {
 }
 
 /**
- * Checks the node id in a certificate. An `expectedId` of zero accepts any node. Returns undefined on success, and
+ * Checks the node id in a certificate against `expectedId`, which may be `ANY_NODE`. Returns undefined on success, and
  * otherwise a description to follow the words "the certificate".
  */
 export function checkNodeIdentity(actualId: number, expectedId: number): string | undefined {
   if (actualId === 0) return NOT_A_NODE_MESSAGE;
-  return expectedId === 0 || actualId === expectedId
+  return expectedId === ANY_NODE || actualId === expectedId
     ? undefined
     : `is for node ${actualId}, not for node ${expectedId}`;
 }

@@ -17,11 +17,14 @@ import { describeCertificateError } from './error-messages.js';
 export async function verifyWithSelfHandshake({ pems, context }: TlsCredentials): Promise<void> {
   const clientStream: Duplex = duplexWritingTo(() => serverStream);
   const serverStream: Duplex = duplexWritingTo(() => clientStream);
-  const problem = await new Promise<string>((resolve) => {
+  const problem = await new Promise<string | undefined>((resolve) => {
     const onError = ({ code = 'UNSPECIFIED', message }: NodeJS.ErrnoException): void =>
       resolve(code === 'UNSPECIFIED' ? message : code);
     createServer({ ...pems, requestCert: true, rejectUnauthorized: false })
-      .on('secureConnection', (socket) => resolve(String(socket.on('error', onError).authorizationError ?? '')))
+      .on('secureConnection', (socket) => {
+        socket.on('error', onError);
+        resolve(socket.authorizationError ? String(socket.authorizationError) : undefined);
+      })
       .on('tlsClientError', onError)
       .emit('connection', serverStream);
     connect({
@@ -33,7 +36,7 @@ export async function verifyWithSelfHandshake({ pems, context }: TlsCredentials)
   });
   clientStream.destroy();
   serverStream.destroy();
-  if (problem !== '')
+  if (problem !== undefined)
     throw new EraftError(
       'ERAFT_TLS',
       `other nodes would reject the certificate, because it or one of its issuers ${describeCertificateError(problem)}`,

@@ -26,7 +26,7 @@ export function clientCertsOf(setups: TlsSetups): ClientCerts {
   return [...setups].at(-1)?.clientCerts ?? 'off';
 }
 
-/** Reports the certificate that expires first. */
+/** Reports the certificate that expires first, and the `problem` of either setup. */
 export function mergeTlsStatus(setups: TlsSetups): { tls?: TlsStatus } {
   const [first, second] = [...setups].map(({ status }) => status).sort((a, b) => (a.expiresAt < b.expiresAt ? -1 : 1));
   if (first === undefined) return {};

@@ -15,7 +15,7 @@ import { SharedNumber } from '../base/shared-numbers.js';
 import { type ReloadListener, TlsAcceptor, type TlsAcceptorOptions, type TlsCredentialSource } from './acceptor.js';
 import { credentialsFromPem, type PemTexts, readPems, type TlsCredentials } from './credentials.js';
 import { findDroppedHosts } from './hosts.js';
-import { certificateNodeId, checkNodeIdentity } from './identity.js';
+import { ANY_NODE, certificateNodeId, checkNodeIdentity } from './identity.js';
 import { type ClientCerts, type ClientTlsOptions, isPath, PEM_FIELDS, type TlsOptions } from './options.js';
 import { verifyWithSelfHandshake } from './self-test.js';
 import type { TlsStatus } from './status.js';
@@ -76,8 +76,8 @@ export class TlsContext implements TlsCredentialSource {
     this.isOptional = options.optional === true;
     this.clock = clock;
     this.logger = logger;
-    // Zero requires a node certificate with any id. Reloaded certificates must then keep that id.
-    this.credentials = credentialsFromPem(options, pems, hasPeers ? 0 : undefined);
+    // The first certificate may have any node id. Reloaded certificates must then keep that id.
+    this.credentials = credentialsFromPem(options, pems, hasPeers ? ANY_NODE : undefined);
     this.#expectedNodeId = hasPeers ? this.credentials.nodeId : undefined;
   }
 
@@ -121,15 +121,16 @@ export class TlsContext implements TlsCredentialSource {
   /**
    * Opens a TLS connection. Data that is written to it is held until the server is verified.
    *
-   * @param expectedNodeId - If nonzero, the certificate must be for this node, and the host name is not checked. If
-   *   zero, it must be for any node and match the host. If omitted, it only has to match the host.
+   * @param expectedNodeId - The certificate must be for this node, and the host name is not checked. With
+   *   `ANY_NODE`, it must be for a node and match the host. If omitted, it only has to match the host.
    */
   connect(target: TcpSocketConnectOpts & { readonly host: string }, expectedNodeId?: number): TLSSocket {
     const checkIdentity = (host: string, certificate: PeerCertificate): Error | undefined => {
       const problem =
         expectedNodeId === undefined ? undefined : checkNodeIdentity(certificateNodeId(certificate), expectedNodeId);
       if (problem !== undefined) return new EraftError('ERAFT_TLS', `its certificate ${problem}`);
-      return expectedNodeId ? undefined : checkServerIdentity(host, certificate);
+      const isIdentifiedById = expectedNodeId !== undefined && expectedNodeId !== ANY_NODE;
+      return isIdentifiedById ? undefined : checkServerIdentity(host, certificate);
     };
     return connect({
       ...target,

@@ -5,6 +5,7 @@ import { LIMITS } from '../base/limits.js';
 import { clearTimeout, setTimeout } from '../base/timers.js';
 import { encodePeerFrame, FrameReader, PEER_FRAME } from '../proto/peer-frames.js';
 import { describeTlsError } from '../tls/error-messages.js';
+import { ANY_NODE } from '../tls/identity.js';
 import type { TlsContext } from '../tls/tls.js';
 import { parseHostPort } from './address.js';
 import { TcpConnection } from './tcp-connection.js';
@@ -26,8 +27,7 @@ export function sendJoinRequest(
 ): Promise<Uint8Array> {
   return new Promise((resolve, reject) => {
     const target = { ...parseHostPort(address), lookup: sharedLookup };
-    // Zero is passed as the expected node id, so that the certificate of any node is accepted.
-    const socket = tls?.connect(target, 0) ?? connect(target);
+    const socket = tls?.connect(target, ANY_NODE) ?? connect(target);
     const unexpected = (): never => {
       throw new Error('unexpected frame instead of a join response');
     };
