@@ -355,6 +355,7 @@ export class MemoryNetwork implements Network {
     return this.#hub.bytesInFlight(this.id, id);
   }
 
+  /** Unlike over TCP, each peer is reported with the totals of all peers. */
   counters(): readonly PeerCounters[] {
     const zeros = { queuedBytes: 0, invalidFrames: 0, refused: 0 };
     return [...this.#connected].map((id) => ({ id, connected: true, ...zeros, ...this.#counts }));

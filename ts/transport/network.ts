@@ -89,6 +89,7 @@ export interface Network {
    * @param prefixAndHead - The start of the frame, with its length and checksum filled in.
    * @param tail - The raw bytes that follow the head.
    * @param onWritten - Called once, when `tail` has been written or discarded. Not called if this method returns false.
+   *   It requires a `tail` that is not empty.
    * @returns False if the frame was dropped, because there is no connection or the peer's queue is full.
    */
   send(to: NodeId, prefixAndHead: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): boolean;

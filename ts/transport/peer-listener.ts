@@ -167,7 +167,8 @@ export class PeerListener {
 
   /** Debian maps a machine's own name to 127.0.1.1. */
   #warnIfNameIsLoopback(): void {
-    const [{ host }, { address }] = [this.#address, this.#server.address() as AddressInfo];
+    const { host } = this.#address;
+    const { address } = this.#server.address() as AddressInfo;
     if (isLoopback(address) && !isLoopback(host))
       this.#options.logger.warn(
         `${host} resolves to ${address} here, which other machines cannot reach. Correct /etc/hosts, or set --peer-listen`,

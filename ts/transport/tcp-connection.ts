@@ -1,8 +1,7 @@
 import type { Socket } from 'node:net';
 import { KiB } from '../base/limits.js';
 import { SendBuffer } from '../base/send-buffer.js';
-import type { FrameReader } from '../proto/peer-frames.js';
-import { encodeRaftFrame, PEER_FRAME, stampPeerFrameSequence } from '../proto/peer-frames.js';
+import { encodeRaftFrame, type FrameReader, PEER_FRAME, stampPeerFrameSequence } from '../proto/peer-frames.js';
 import {
   decodePeerHello,
   decodePeerRefusal,
@@ -16,6 +15,16 @@ import type { NodeId } from './address.js';
 const END_TIMEOUT_MS = 2_000;
 /** Up to this many bytes per flush are copied into one buffer, which costs less than writing several parts. */
 const SEND_BUFFER_BYTES = 16 * KiB;
+/**
+ * The connection is closed if its send queue makes no progress for this many ticks of `TcpNetwork`'s watchdog timer.
+ */
+const STALLED_TICKS_MAX = 20;
+/**
+ * A frame must arrive within this many watchdog ticks, plus one tick for each `BYTES_PER_TICK_MIN` bytes of its size.
+ */
+const FRAME_TICKS_MAX = 20;
+const BYTES_PER_TICK_MIN = 16 * KiB;
+
 /**
  * The events of a connection. `onClosed` is called exactly once, last. Its reason is empty if the other side closed
  * normally.
@@ -39,24 +48,14 @@ export interface TcpConnectionEvents {
 }
 
 /**
- * The connection is closed if its send queue makes no progress for this many ticks of `TcpNetwork`'s watchdog timer.
- */
-const STALLED_TICKS_MAX = 20;
-/**
- * A frame must arrive within this many watchdog ticks, plus one tick for each `BYTES_PER_TICK_MIN` bytes of its size.
- */
-const FRAME_TICKS_MAX = 20;
-const BYTES_PER_TICK_MIN = 16 * KiB;
-
-/**
  * One TCP connection between nodes. It sends and receives frames, and decodes only those of the handshake: hellos and
  * refusals. Timeouts are counted in ticks of `TcpNetwork`'s watchdog timer.
  */
 export class TcpConnection {
   /** The peer's node id. On an accepted connection, it is zero until the handshake completes. */
   peerId: NodeId;
-  /** Empty until the handshake completes. */
-  incarnation = '';
+  /** The peer's incarnation. Undefined until the handshake completes. */
+  incarnation: string | undefined;
   /** True if either side has sent a refusal. */
   refused = false;
   /** The socket error that broke the connection or prevented it, if any. */
@@ -109,7 +108,7 @@ export class TcpConnection {
 
   /** True once the handshake has completed. */
   get isEstablished(): boolean {
-    return this.incarnation !== '';
+    return this.incarnation !== undefined;
   }
 
   /** Completes the handshake: records the peer's identity, and sets the maximum size of its frames. */

@@ -24,7 +24,7 @@ import { TcpConnection, type TcpConnectionEvents } from './tcp-connection.js';
 // A dialled connection that receives nothing for this many watchdog ticks is redialled.
 const SILENT_TICKS_MAX = 6;
 /**
- * A dial has as long at first, and twice as long after each timeout, up to these factors. That of the TCP connection is
+ * The timeout of a dial starts at `SILENT_TICKS_MAX`, and doubles up to these factors. That of the TCP connection is
  * low, because the kernel repeats its SYN at growing intervals, which would delay the recovery from a partition.
  */
 const DIAL_FACTOR_MAX = { connecting: 2, handshake: 8 };
@@ -93,6 +93,7 @@ export class TcpPeer {
   #failedDials = 0;
   /** The number of dials that have timed out since one succeeded, or since the addresses changed. */
   #timedOutDials = 0;
+  /** Names the step for which the latest dial is waiting. */
   #dialStep: (() => string) | undefined;
   /** The connection that this node dialled, and on which it receives. */
   #receiveConnection: TcpConnection | undefined;
