@@ -39,7 +39,9 @@ export function typeName(value: unknown): string {
   return value.constructor?.name ?? 'object';
 }
 
-/** Describes a wrong argument with its type. It quotes strings, so use `typeName` for an argument that may be secret. */
+/**
+ * Describes a wrong argument with its type. It quotes strings, so use `typeName` for an argument that may be secret.
+ */
 export function describeValue(value: unknown): string {
   if (typeof value === 'string') return `the string ${inspect(value, { maxStringLength: 40 })}`;
   return ['number', 'bigint', 'boolean'].includes(typeof value) ? `the ${typeof value} ${value}` : typeName(value);

@@ -39,7 +39,9 @@ export function checkBuildNotTooOld(
   return `eraft ${version} does not support the active feature level ${number}: install eraft ${since} or newer`;
 }
 
-/** Returns an error message if the build is too old or too new for the cluster's feature level, and undefined otherwise. */
+/**
+ * Returns an error message if the build is too old or too new for the cluster's feature level, and undefined otherwise.
+ */
 export function checkBuildSupportsLevel(level: FeatureLevel, build: BuildInfo): string | undefined {
   const { version, levelMin } = build;
   if (levelMin <= level.number) return checkBuildNotTooOld(level, build);

@@ -13,8 +13,8 @@ export function groupsOf<T>(items: readonly T[], size: number): T[][] {
 }
 
 /**
- * Copies options that are read later, so that their caller may change them meanwhile. A logger, instances of classes and
- * invalid options stay as they are.
+ * Copies options that are read later, so that their caller may change them meanwhile. A logger, instances of classes
+ * and invalid options stay as they are.
  */
 export function copyOptions<T>(options: T, depth = 2): T {
   if (Array.isArray(options)) return [...options] as T;

@@ -151,7 +151,9 @@ function buildChain(
   return chain;
 }
 
-/** Returns undefined if the whole chain is valid now, and otherwise a description to follow the words "the certificate". */
+/**
+ * Returns undefined if the whole chain is valid now, and otherwise a description to follow the words "the certificate".
+ */
 function checkValidityPeriod(chain: readonly X509Certificate[]): string | undefined {
   for (const [i, certificate] of chain.entries()) {
     const prefix = i === 0 ? '' : 'was issued by a CA certificate that ';

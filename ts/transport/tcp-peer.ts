@@ -431,7 +431,9 @@ export class TcpPeer {
       this.#reportError(refusedLocally(refusal, /* isAuthenticated */ false));
   }
 
-  /** Sets the current error, or clears it. Failures at any but the most likely address are expected, and are ignored. */
+  /**
+   * Sets the current error, or clears it. Failures at any but the most likely address are expected, and are ignored.
+   */
   #reportError(peerError: PeerError | null): void {
     const isFallbackAddress = this.#failedDials % this.#allAddresses.length > 0;
     if (peerError !== null && isFallbackAddress && WRONG_ADDRESS_ERRORS.has(peerError.code)) return;

@@ -1,8 +1,8 @@
 // The HTTP backend interface: the minimum that the server needs from an HTTP and WebSocket library.
 //
 // There are two implementations, uWebSockets.js (backends/uws.ts) and node:http with ws (backends/ws.ts), and
-// test/integration/server/backend-http.test.ts runs against both. Neither depends on eraft's protocol, which listeners.ts
-// supplies as BackendHandlers.
+// test/integration/server/backend-http.test.ts runs against both. Neither depends on eraft's protocol, which
+// listeners.ts supplies as BackendHandlers.
 
 import type { Holder, Pool } from '../../base/pool.js';
 import type { TlsContext } from '../../tls/tls.js';

@@ -1,7 +1,8 @@
 // Reads the body of an HTTP request with limits on size and time, and accounts for its memory while it is incomplete.
 //
 // A large body reserves the memory for all its bytes once its first ones have arrived. If there is no room, the server
-// stops reading its socket until there is. Without reservations, many bodies could fill the pool before any is complete.
+// stops reading its socket until there is. Without reservations, many bodies could fill the pool before any is
+// complete.
 
 import { type Clock, systemClock, type Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';

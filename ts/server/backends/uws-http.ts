@@ -137,7 +137,10 @@ export class UwsBackendResponse implements BackendResponse {
     return this.aborted || this.#isHandlerDone;
   }
 
-  /** Keeps the response that is passed to `send` until the returned function is called, which returns false after an abort. */
+  /**
+   * Keeps the response that is passed to `send` until the returned function is called, which returns false after an
+   * abort.
+   */
   deferSend(): () => boolean {
     const sends: Parameters<BackendResponse['send']>[] = [];
     this.#deferredSends = sends;

@@ -130,8 +130,8 @@ export function unsupportedRuntimeReason(versions: object, memoryMap: string): s
 }
 
 /**
- * The library reads this limit once, when it loads. Its default of 4 KiB would reject URLs with long keys. Only a call on
- * the main thread has an effect, because a worker's `process.env` is a copy.
+ * The library reads this limit once, when it loads. Its default of 4 KiB would reject URLs with long keys. Only a call
+ * on the main thread has an effect, because a worker's `process.env` is a copy.
  */
 export function setUwsHeaderLimit(): void {
   process.env.UWS_HTTP_MAX_HEADERS_SIZE ??= String(HEADER_BYTES_MAX);

@@ -1,8 +1,8 @@
-// Limits the responses that uWebSockets.js buffers for a client that sends requests but reads nothing. The library keeps
-// accepting requests, even after `Connection: close`, and reports a full socket only when it is given a body through
-// `tryEnd`. Responses that have no body or that close the connection cannot use that method. The server therefore
-// closes the connection by force after a random sample of those responses. It cannot count them per connection instead,
-// because the library's API does not identify the connection of a request.
+// Limits the responses that uWebSockets.js buffers for a client that sends requests but reads nothing. The library
+// keeps accepting requests, even after `Connection: close`, and reports a full socket only when it is given a body
+// through `tryEnd`. Responses that have no body or that close the connection cannot use that method. The server
+// therefore closes the connection by force after a random sample of those responses. It cannot count them per
+// connection instead, because the library's API does not identify the connection of a request.
 import type { ResponseHeaders } from './backend.js';
 import type { UwsResponse } from './uws-loader.js';
 

@@ -24,7 +24,9 @@ const FIRST_REQUEST_STEPS_MAX = (2 * HEADER_BYTES_MAX) / STEP_BYTES;
 const END_OF_HEADERS = Buffer.from('\r\n\r\n');
 const EMPTY = Buffer.alloc(0);
 
-/** A `new` connection has not sent a request yet. An `anonymous` one has sent only requests without valid credentials. */
+/**
+ * A `new` connection has not sent a request yet. An `anonymous` one has sent only requests without valid credentials.
+ */
 type Client = 'new' | 'anonymous' | 'authenticated';
 type Budgets = Readonly<Record<Client, TurnBudget>>;
 

@@ -1,12 +1,12 @@
-// Answers linearizable point reads on a listener thread, from the memory of the node's storage. The reads of one turn and
-// group cross the native boundary together. Any read that this cannot answer goes to the Raft thread as a request.
+// Answers linearizable point reads on a listener thread, from the memory of the node's storage. The reads of one turn
+// and group cross the native boundary together. Any read that this cannot answer goes to the Raft thread as a request.
 //
 // SAFETY: a read that the Raft thread never sees is linearizable.
 // Claim:   it sees every write that was acknowledged before it arrived.
-// Why:     either the storage engine finds that the group's lease covers its keys, or the read waits for a `ReadBarrier`
-//          that was requested after it had arrived. That is a ReadIndex round (ts/kv/reads/read-queue.ts), and the engine
-//          serves the read only from a state that includes the round's index. A later state is as good, because it
-//          contains only committed entries.
+// Why:     either the storage engine finds that the group's lease covers its keys, or the read waits for a
+//          `ReadBarrier` that was requested after it had arrived. That is a ReadIndex round
+//          (ts/kv/reads/read-queue.ts), and the engine serves the read only from a state that includes the round's
+//          index. A later state is as good, because it contains only committed entries.
 // Tested:  the simulator's option `directReads`, and test/integration/server/listener-threads.test.ts
 import type { Clock } from '../../base/clock.js';
 import {
@@ -23,7 +23,10 @@ import { copyFrame, frameBody } from '../../proto/frame.js';
 import { putU32, u32At } from '../../proto/integers.js';
 import type { DirectReads } from '../../threads/direct-reads.js';
 
-/** Reads that wait longer for a barrier are sent as requests. The Raft thread then finds out why, and enforces deadlines. */
+/**
+ * Reads that wait longer for a barrier are sent as requests. The Raft thread then finds out why, and enforces
+ * deadlines.
+ */
 const BARRIER_WAIT_MS_MAX = 250;
 /** A thread reports at most one read in this time, with the number of keys read in its group since the last one. */
 const METER_INTERVAL_MS = 10;

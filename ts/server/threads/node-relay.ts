@@ -114,8 +114,8 @@ export class NodeRelay {
   }
 
   /**
-   * A requester's own report arrives only after a round trip. Until then, the capacities of the link and of the thread's
-   * pool bound what all requesters together are sent.
+   * A requester's own report arrives only after a round trip. Until then, the capacities of the link and of the
+   * thread's pool bound what all requesters together are sent.
    */
   sendCapacityWith(reported: SendCapacity | undefined): SendCapacity {
     if (reported === 'none' || this.#link.unreadBytes >= UNREAD_BYTES_MAX) return 'none';
