@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import type { ClusterKind } from '../proto/members.js';
-import type { ReplicaId } from '../raft/messages.js';
+import type { NodeId } from '../transport/address.js';
 
 /**
  * The first 16 hex digits of the bootstrap id (see `computeBootstrapId`) of a cluster that runs a custom state machine
@@ -26,7 +26,7 @@ export function clusterKindOf(bootstrapId: string): ClusterKind {
  * Addresses are not hashed, because they may change. Two clusters with the same name and node ids are distinguished
  * later, by the random ids of their data directories.
  */
-export function computeBootstrapId(name: string, ids: readonly ReplicaId[], kind: ClusterKind = 'store'): string {
+export function computeBootstrapId(name: string, ids: readonly NodeId[], kind: ClusterKind = 'store'): string {
   const members = [...ids].sort((a, b) => a - b).join(',');
   const hash = createHash('sha256').update(`eraft cluster\n${name}\n${members}`).digest('hex');
   return (kind === 'stateMachine' ? STATE_MACHINE_PREFIX + hash : hash).slice(0, 32);

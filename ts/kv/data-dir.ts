@@ -6,13 +6,13 @@ import { type Build, type BuildInfo, checkBuildSupportsLevel, toBuildInfo } from
 import { randomId } from '../multiraft/membership/admission.js';
 import { confStateOf, decodeGroupConf, type GroupConf } from '../proto/group-conf.js';
 import type { JoinRequest } from '../proto/members.js';
-import type { ReplicaId } from '../raft/messages.js';
+import type { NodeId } from '../transport/address.js';
 import type { GroupRecovery, Storage, StorageOptions } from '../storage/index.js';
 import { CLUSTER_KIND_NAMES, clusterKindOf } from './bootstrap-id.js';
 
 /** The cluster's response to a join request. */
 export interface JoinResult {
-  readonly id: ReplicaId;
+  readonly id: NodeId;
   readonly bootstrapId: string;
   /** The cluster's membership configuration. */
   readonly conf: GroupConf;
@@ -22,7 +22,7 @@ export interface JoinResult {
 
 /** Describes a data directory, and how its node becomes a member of a cluster. */
 export interface DataDirOptions {
-  readonly id: ReplicaId;
+  readonly id: NodeId;
   readonly bootstrapId: string;
   /** If true, an empty directory is an error instead of being initialized. */
   readonly mustExist: boolean | undefined;
@@ -94,7 +94,7 @@ function validateDataDir(storage: Storage, { build, join, peerCount, address }: 
  * The error for a corrupt log whose remaining entries make this node the only voter. The lost entries may have added
  * voters that still have a quorum. A recovery would then start a second cluster, so the operator must check first.
  */
-function unrepairableLogError(nodeId: ReplicaId, corruption: string, learners: readonly ReplicaId[]): EraftError {
+function unrepairableLogError(nodeId: NodeId, corruption: string, learners: readonly NodeId[]): EraftError {
   const check =
     learners.length === 0
       ? 'if other nodes have joined this one, run eraft status on one of them'

@@ -10,7 +10,7 @@ import type { BusyPoller } from '../multiraft/busy-poll.js';
 import { MultiRaft } from '../multiraft/multi-raft.js';
 import { LAST_POINT_MS } from '../proto/continuous-backup.js';
 import { META_GROUP } from '../proto/frame.js';
-import type { ReplicaId } from '../raft/messages.js';
+import type { NodeId } from '../transport/address.js';
 import { checksOwnGrowth } from '../redis/service/growth.js';
 import { PageReclaimer } from '../redis/service/page-reclaimer.js';
 import { JOB_QUEUE_SPLIT_RULE } from '../redis/service/split-rule.js';
@@ -60,7 +60,7 @@ const ELECTION_TIMEOUTS_MAX = 2;
  * The node's role, term and leader in events and metrics are those of the meta group.
  */
 export class KvNode {
-  readonly id: ReplicaId;
+  readonly id: NodeId;
   readonly memoryBytes: number;
   readonly service: KvService;
   readonly events = new EventEmitter<KvNodeEvents>();

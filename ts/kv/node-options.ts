@@ -25,7 +25,6 @@ import {
 } from '../multiraft/options.js';
 import type { ClusterKind, JoinRequest } from '../proto/members.js';
 import { validateReadLeaseOption } from '../proto/read-lease-setting.js';
-import type { ReplicaId } from '../raft/messages.js';
 import {
   loadOsScheduler,
   openStorage,
@@ -38,7 +37,7 @@ import { checkNodeIdentity } from '../tls/identity.js';
 import { loadTls } from '../tls/load.js';
 import type { TlsOptions } from '../tls/options.js';
 import type { TlsContext } from '../tls/tls.js';
-import { isWildcard, parseHostPort } from '../transport/address.js';
+import { isWildcard, type NodeId, parseHostPort } from '../transport/address.js';
 import type { Network } from '../transport/network.js';
 import { NoNetwork } from '../transport/no-network.js';
 import { TcpNetwork } from '../transport/tcp-network.js';
@@ -61,7 +60,7 @@ export interface Environment {
   /** If the clock is replaced but this is not, the node reports no load. */
   readonly cpu: CpuMonitor | undefined;
   readonly openStorage: (options: StorageOptions) => Promise<Storage>;
-  readonly network: (id: ReplicaId) => Network;
+  readonly network: (id: NodeId) => Network;
   readonly build: Build;
 }
 
@@ -72,9 +71,9 @@ export interface CoreNodeOptions {
   /** If true, opening fails when the directory holds no store, instead of creating one. Default: false. */
   readonly mustExist?: boolean | undefined;
   /** The node id, from 1 to 2^32 - 1. Default: 1 for a standalone store, which is a cluster of one node. */
-  readonly id?: ReplicaId | undefined;
+  readonly id?: NodeId | undefined;
   /** The peer address (`host:port`) of every node in the cluster, including this one. Empty for a standalone store. */
-  readonly peers?: Readonly<Record<ReplicaId, string>> | undefined;
+  readonly peers?: Readonly<Record<NodeId, string>> | undefined;
   /**
    * Sends a join request to a running cluster. Called only if the data directory does not record a completed join. If
    * this option is set, `id` and `peers` are not needed, and `peerListen` is required.
@@ -146,10 +145,10 @@ export type StorageEvents = EventEmitter<{ progress: [] }>;
 /** The validated options, with defaults filled in. */
 export interface NodeSettings extends Omit<Environment, 'cpu' | 'openStorage'> {
   /** Zero for a joining node, whose id comes from the cluster or the data directory. */
-  readonly id: ReplicaId;
+  readonly id: NodeId;
   readonly bootstrapId: string;
   /** The initial cluster. Empty for a standalone store or a joining node. */
-  readonly peers: ReadonlyMap<ReplicaId, string>;
+  readonly peers: ReadonlyMap<NodeId, string>;
   /** The node's peer address. Empty if it accepts no peer connections. */
   readonly listen: string;
   readonly tls: TlsContext | undefined;
@@ -265,7 +264,7 @@ export function resolveSettings(options: CoreNodeOptions, tls?: TlsContext): Nod
     );
   }
   const tcpOptions = { listen, peers, clock, random, logger: options.logger ?? SILENT_LOGGER, keepAlive, tls };
-  const network = (nodeId: ReplicaId): Network => {
+  const network = (nodeId: NodeId): Network => {
     if (options.environment?.network !== undefined) return options.environment.network(nodeId);
     if (listen === '') return new NoNetwork();
     const certificateProblem = tls && checkNodeIdentity(tls.credentials.nodeId, nodeId);
@@ -331,7 +330,7 @@ function resolveUserOptions(options: Partial<CoreNodeOptions>): UserOptions {
   return { auth, rootToken, maxAgeMs, policy: access };
 }
 
-function validateNodeIds(id: ReplicaId, peers: ReadonlyMap<ReplicaId, string>): void {
+function validateNodeIds(id: NodeId, peers: ReadonlyMap<NodeId, string>): void {
   for (const peer of [id, ...peers.keys()]) {
     if (!(Number.isSafeInteger(peer) && peer >= 1 && peer <= UINT32_MAX)) {
       throw new EraftError('ERAFT_CONFIG', `a node id must be an integer from 1 to ${UINT32_MAX}, but is ${peer}`);

@@ -40,7 +40,7 @@ import { FRAME, frameBody, META_GROUP, readRequestId } from '../proto/frame.js';
 import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
 import type { StopSafety } from '../proto/replication.js';
 import { encodeShardMap, type ShardMap } from '../proto/shard-map.js';
-import type { ReplicaId } from '../raft/messages.js';
+import type { NodeId } from '../transport/address.js';
 import type { Storage } from '../storage/index.js';
 import { clientCertsOf } from '../tls/status.js';
 import type { TlsContext } from '../tls/tls.js';
@@ -141,7 +141,7 @@ interface KvServiceDeps
 export class KvService implements MultiRaftService {
   /** Set this only on a node without client ports, because any client could use up the reserve. */
   reservePolicy: ReservePolicy = () => 0;
-  readonly nodeId: ReplicaId;
+  readonly nodeId: NodeId;
   /** Listeners must authorize each request with this object, because `handle` does not check access. */
   readonly access: AccessControl;
   readonly users: Pick<UserHandler, 'setRootToken' | 'share'>;
@@ -642,7 +642,7 @@ export class KvService implements MultiRaftService {
     this.#placement.onLoadReport(from, report);
   }
 
-  onForward(peer: ReplicaId, kind: number, head: Uint8Array, frame: Uint8Array): void {
+  onForward(peer: NodeId, kind: number, head: Uint8Array, frame: Uint8Array): void {
     if (kind === PEER_FRAME.forwardReply) {
       this.#forwarder.onResponse(peer, head, frame);
       return;
@@ -655,7 +655,7 @@ export class KvService implements MultiRaftService {
     handleJoinRequest(this.access, this.#router, frame, connection);
   }
 
-  onConnected(id: ReplicaId, connected: boolean): void {
+  onConnected(id: NodeId, connected: boolean): void {
     if (!connected) {
       this.#forwarder.onDisconnected(id);
       this.#peerRequesters.onDisconnected(id);

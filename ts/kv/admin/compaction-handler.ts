@@ -6,7 +6,7 @@ import {
   encodeCompactRequest,
 } from '../../proto/compaction.js';
 import { FRAME } from '../../proto/frame.js';
-import type { ReplicaId } from '../../raft/messages.js';
+import type { NodeId } from '../../transport/address.js';
 import type { ServiceParts } from '../features.js';
 import type { PendingRequest } from '../pending-request.js';
 
@@ -39,7 +39,7 @@ export class CompactionHandler {
   }
 
   /** Never rejects. */
-  async #askPeer(node: ReplicaId, timeoutMs: number): Promise<Compaction> {
+  async #askPeer(node: NodeId, timeoutMs: number): Promise<Compaction> {
     // A peer replies with a list that holds only its own result.
     const [result] = await this.#deps.client
       .requestFromPeer(node, encodeCompactRequest(), FRAME.compactReply, decodeCompactReply, timeoutMs)

@@ -10,7 +10,7 @@ import {
   type MembersReply,
   type NodeInfo,
 } from '../../proto/members.js';
-import type { ReplicaId } from '../../raft/messages.js';
+import type { NodeId } from '../../transport/address.js';
 import type { TlsContext } from '../../tls/tls.js';
 import { CLUSTER_KIND_NAMES, clusterKindOf } from '../bootstrap-id.js';
 import type { BackupProvider } from '../features.js';
@@ -136,7 +136,7 @@ export class MembershipHandler {
     return `${reason}. If it is permanently lost, remove it first (eraft node remove ${unreachable[0]})`;
   }
 
-  #transferLeadershipTo(id: ReplicaId): void {
+  #transferLeadershipTo(id: NodeId): void {
     const { cluster, metaReplica } = this.#deps;
     if (cluster.membership.conf.members.get(id)?.role !== ROLE.voter)
       throw new EraftError(
@@ -171,7 +171,7 @@ export class MembershipHandler {
     pending.reply(encodeMembersReply(reply, pending.group, pending.requestId));
   }
 
-  #nodeInfo({ members }: GroupConf, id: ReplicaId): NodeInfo {
+  #nodeInfo({ members }: GroupConf, id: NodeId): NodeInfo {
     const { cluster, network } = this.#deps;
     const isLocalNode = id === cluster.nodeId;
     // A bit set. A member that is neither a voter nor a learner is only in the outgoing half of a joint configuration.

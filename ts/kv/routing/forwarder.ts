@@ -6,7 +6,7 @@ import { decodeChangeRequest } from '../../proto/change-frames.js';
 import { decodeError, encodeError } from '../../proto/connection-frames.js';
 import { copyFrame, encodeFrame, FRAME, frameBody } from '../../proto/frame.js';
 import { decodeForward, encodeForward, PEER_FRAME, randomInitialId } from '../../proto/peer-frames.js';
-import type { ReplicaId } from '../../raft/messages.js';
+import type { NodeId } from '../../transport/address.js';
 import type { NodeDeps } from '../node-deps.js';
 import { type PendingRequest, REQUEST_OVERHEAD_BYTES } from '../pending-request.js';
 import type { RequestPools } from '../pools.js';
@@ -85,7 +85,7 @@ export class Forwarder {
    * @returns True if the request was forwarded or rejected. False if `target` is unreachable or its queue is full, in
    *   which case the caller still owns the request.
    */
-  forward(frame: Uint8Array, pending: PendingRequest, target: ReplicaId): boolean {
+  forward(frame: Uint8Array, pending: PendingRequest, target: NodeId): boolean {
     const { network, cluster, clock, counters, turns, limits } = this.#deps;
     if (this.#inFlight.size >= this.#sweepThreshold) this.#sweep();
     const pool = this.#poolOf(frame, pending);
@@ -141,7 +141,7 @@ export class Forwarder {
    * Relays a response. `head` is the forwarding header, and `frame` is a client frame that already carries the
    * client's request id. All responses of other nodes pass through here.
    */
-  onResponse(peer: ReplicaId, head: Uint8Array, frame: Uint8Array): void {
+  onResponse(peer: NodeId, head: Uint8Array, frame: Uint8Array): void {
     const { requestId: forwardId } = decodeForward(head);
     const forwarded = this.#inFlight.get(forwardId);
     if (forwarded?.nextHop !== peer) return; // the request has already failed or was abandoned
@@ -151,7 +151,7 @@ export class Forwarder {
   }
 
   /** Fails the requests that were forwarded to node `id`, because they or their responses may be lost. */
-  onDisconnected(id: ReplicaId): void {
+  onDisconnected(id: NodeId): void {
     for (const [forwardId, { pending, nextHop }] of this.#inFlight.entries()) {
       if (nextHop !== id || !this.#inFlight.has(forwardId)) continue;
       this.#inFlight.remove(forwardId);
@@ -165,7 +165,7 @@ export class Forwarder {
   }
 
   /** Passes a cancellation on to `target`, which then responds to the watch. */
-  #cancelWatch({ group, requestId }: PendingRequest, target: ReplicaId, forwardId: number): void {
+  #cancelWatch({ group, requestId }: PendingRequest, target: NodeId, forwardId: number): void {
     const frame = encodeFrame(FRAME.cancelWatch, group, requestId, /* deadlineMs */ 0, new Uint8Array(0));
     const head = encodeForward(PEER_FRAME.forwardRequest, { requestId: forwardId }, frame);
     this.#deps.network.send(target, head, [frame]);
@@ -188,7 +188,7 @@ export class Forwarder {
  * node it is connected to has stopped. To that requester, a peer that has stopped or failed is the same as one that is
  * unreachable, so it gets the errors of a lost connection, and retries.
  */
-function translatePeerError(frame: Uint8Array, peer: ReplicaId, pending: PendingRequest): Uint8Array {
+function translatePeerError(frame: Uint8Array, peer: NodeId, pending: PendingRequest): Uint8Array {
   const { code, message, outcome } = decodeError(frameBody(frame));
   const hasNoIntactReplica = code === 'ERAFT_DATA_DAMAGED' && outcome === 'not-applied';
   if (!NODE_FAILURE_CODES.has(code) || hasNoIntactReplica) return frame;

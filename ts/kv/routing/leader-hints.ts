@@ -1,7 +1,7 @@
 import { EraftError, type NodeAddress } from '../../base/errors.js';
 import { encodeLeader, type LeaderNotice } from '../../proto/connection-frames.js';
 import { META_GROUP } from '../../proto/frame.js';
-import type { ReplicaId } from '../../raft/messages.js';
+import type { NodeId } from '../../transport/address.js';
 import type { Requester } from '../requester.js';
 
 export type LeaderListener = (notice: LeaderNotice) => void;
@@ -11,13 +11,13 @@ export type LeaderListener = (notice: LeaderNotice) => void;
  * process.
  */
 export class LeaderHints {
-  readonly #nodeId: ReplicaId;
+  readonly #nodeId: NodeId;
   readonly #group: number;
   readonly #listeners = new Set<LeaderListener>();
   #notified = new WeakSet<Requester>(); // the request senders, such as client connections, that have the current hint
   #notice: LeaderNotice = { target: undefined, endpoints: '' };
 
-  constructor(nodeId: ReplicaId, group: number) {
+  constructor(nodeId: NodeId, group: number) {
     this.#nodeId = nodeId;
     this.#group = group;
   }
@@ -63,7 +63,7 @@ export class LeaderHints {
 }
 
 /** Returns an ERAFT_NOT_LEADER error. It includes the hint if the leader is known and is another node. */
-export function notLeaderError(leader: NodeAddress | undefined, localId: ReplicaId, group: number): EraftError {
+export function notLeaderError(leader: NodeAddress | undefined, localId: NodeId, group: number): EraftError {
   const id = leader?.id;
   // Users see the leader of the meta group as the leader of the whole cluster.
   const shardSuffix = group === META_GROUP ? '' : ` of shard ${group}`;

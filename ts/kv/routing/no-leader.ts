@@ -60,7 +60,7 @@ export function explainNoRemoteLeader(cluster: ClusterView, network: Network, gr
   return `shard ${group} has no leader: this node cannot reach ${unreachableList}. Start the unreachable nodes. Shards that still have a quorum are not affected`;
 }
 
-function describeUnreachableNode(id: ReplicaId, cluster: ClusterView): string {
+function describeUnreachableNode(id: number, cluster: ClusterView): string {
   const { ms, wasConnected } = cluster.disconnectedFor(id);
   const duration = wasConnected
     ? `unreachable for ${Math.round(ms / 1_000)} s`

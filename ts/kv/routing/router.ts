@@ -13,7 +13,7 @@ import {
   readRequestId,
 } from '../../proto/frame.js';
 import { malformed } from '../../proto/table-reader.js';
-import type { ReplicaId } from '../../raft/messages.js';
+import type { NodeId } from '../../transport/address.js';
 import { withSessionOwner } from '../auth/session-owner.js';
 import type { NodeDeps } from '../node-deps.js';
 import { asEraftError, DeadlineWheel, PendingRequest, type Rejector } from '../pending-request.js';
@@ -107,7 +107,7 @@ export class Router implements Rejector {
     frame: Uint8Array,
     requester: Requester,
     deadlineMs: number | undefined,
-    relayTo: ReplicaId | undefined,
+    relayTo: NodeId | undefined,
   ): void {
     if (frame[0] !== FRAME.status) this.#deps.counters.forwardsReceived++;
     const header = readFrameHeader(frame);
@@ -140,7 +140,7 @@ export class Router implements Rejector {
   }
 
   /** Passes a peer's request on to node `to`, which that peer cannot reach, and returns the response. */
-  #relay(frame: Uint8Array, requester: Requester, to: ReplicaId, deadlineMs: number | undefined): void {
+  #relay(frame: Uint8Array, requester: Requester, to: NodeId, deadlineMs: number | undefined): void {
     const { forwarder, cluster } = this.#deps;
     const pending = this.#createPending(requester, readFrameHeader(frame), deadlineMs);
     pending.mustNotForward = true;
@@ -152,7 +152,7 @@ export class Router implements Rejector {
   }
 
   /** Sends a request of this node to a peer. Returns false if the peer is unreachable. */
-  sendToPeer(frame: Uint8Array, requester: Requester, to: ReplicaId, timeoutMs: number): boolean {
+  sendToPeer(frame: Uint8Array, requester: Requester, to: NodeId, timeoutMs: number): boolean {
     return this.#deps.forwarder.forward(frame, this.#createPending(requester, readFrameHeader(frame), timeoutMs), to);
   }
 

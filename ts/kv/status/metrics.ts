@@ -4,7 +4,6 @@ import type { SnapshotCounts } from '../../multiraft/snapshot/traffic.js';
 import type { BackupStatus } from '../../proto/continuous-backup.js';
 import type { ConsistencyStatus } from '../../proto/status.js';
 import type { Vitals } from '../../proto/vitals.js';
-import type { ReplicaId } from '../../raft/messages.js';
 import type { StorageStats } from '../../storage/index.js';
 import type { TlsStatus } from '../../tls/status.js';
 
@@ -81,7 +80,7 @@ export class Counters {
  */
 export interface PeerMetrics {
   /** The peer's node id. */
-  readonly id: ReplicaId;
+  readonly id: number;
   /** Whether the peer is connected. */
   readonly connected: boolean;
   /** The frames sent to the peer. */
@@ -115,7 +114,7 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'memoryLim
   /** The current Raft term. */
   readonly term: number;
   /** The leader's node id, or 0 if no leader is known. */
-  readonly leader: ReplicaId;
+  readonly leader: number;
   /** The index of the last log entry that is known to be committed. */
   readonly commitIndex: number;
   /** The index of the last applied log entry. */

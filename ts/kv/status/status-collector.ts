@@ -6,7 +6,6 @@ import { effectiveCostBudgets } from '../../proto/cost-budgets.js';
 import { encodeFrame, FRAME, frameBody, META_GROUP } from '../../proto/frame.js';
 import { confStateOf, isDecommissioning } from '../../proto/group-conf.js';
 import { effectiveSplitLimits } from '../../proto/splitting.js';
-import type { ReplicaId } from '../../raft/messages.js';
 import { mergeTlsStatus } from '../../tls/status.js';
 import type { TlsContext } from '../../tls/tls.js';
 import type { PeerError } from '../../transport/peer-error.js';
@@ -237,7 +236,7 @@ export class StatusCollector {
    * between the request and the response. Only the amount by which its reading lies outside that interval counts as
    * skew, so network delay causes no false alarm.
    */
-  async #fetchStatusWithClockSkew(id: ReplicaId, timeoutMs: number, withUsage: boolean): Promise<FullNodeStatus> {
+  async #fetchStatusWithClockSkew(id: number, timeoutMs: number, withUsage: boolean): Promise<FullNodeStatus> {
     const { vitals } = this.#deps;
     // The local `vitals.timeMs` is a getter that reads the wall clock on each access.
     const sentAtMs = vitals?.timeMs ?? 0;
@@ -247,7 +246,7 @@ export class StatusCollector {
     return { ...status, clockAheadMs: peerTimeMs - Math.min(Math.max(peerTimeMs, sentAtMs), vitals.timeMs) };
   }
 
-  #fetchStatus(id: ReplicaId, timeoutMs: number, withUsage: boolean): Promise<FullNodeStatus> {
+  #fetchStatus(id: number, timeoutMs: number, withUsage: boolean): Promise<FullNodeStatus> {
     const { cluster, network } = this.#deps;
     const unreachableStatus = unreachableNodeStatus(id, cluster.clientAddressOf(id), cluster.membership.addressOf(id));
     // The status shows what this node reaches directly, so the request must not go through a relay.

@@ -2,7 +2,6 @@
 
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type * as wire from '../../proto/status.js';
-import type { ReplicaId } from '../../raft/messages.js';
 
 export type { NodeRole, PeerStatus } from '../../proto/status.js';
 
@@ -30,7 +29,7 @@ export type FullNodeStatus = wire.NodeStatus &
     /** The node's address for connections from other nodes. */
     readonly peerAddress: string | undefined;
     /** Zero if the node knows no leader. */
-    readonly leader: ReplicaId;
+    readonly leader: number;
     readonly lastIndex: number;
     readonly firstIndex: number;
     readonly revision: number;
@@ -57,7 +56,7 @@ export function roleOf(cluster: ClusterView): wire.NodeRole {
 }
 
 export function unreachableNodeStatus(
-  id: ReplicaId,
+  id: number,
   address: string | undefined,
   peerAddress: string | undefined,
 ): FullNodeStatus {
