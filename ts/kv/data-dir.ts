@@ -177,7 +177,8 @@ async function openWithStoredIdentity(options: Omit<DataDirOptions, 'join'>, mis
  */
 async function openExisting({ open, bootstrapId }: Omit<DataDirOptions, 'join'>): Promise<Storage> {
   const storage = await open({ mustExist: true });
-  const [actualKind, expectedKind] = [clusterKindOf(storage.identity.bootstrapId), clusterKindOf(bootstrapId)];
+  const actualKind = clusterKindOf(storage.identity.bootstrapId);
+  const expectedKind = clusterKindOf(bootstrapId);
   if (actualKind === expectedKind) return storage;
   await storage.close();
   const reason = `it belongs to ${CLUSTER_KIND_NAMES[actualKind]}, not to ${CLUSTER_KIND_NAMES[expectedKind]}`;

@@ -198,7 +198,8 @@ export class KeyExpiry {
 
   #onFullBatchDeleted(keyCount: number): void {
     const { clock } = this.#deps;
-    const [previous, counts] = [this.#lastCounts, this.#counts()];
+    const previous = this.#lastCounts;
+    const counts = this.#counts();
     this.#lastCounts = counts;
     // The counts include the batch itself.
     const clientCommands = counts.commands - previous.commands - keyCount;

@@ -269,13 +269,12 @@ function tryPlainRead(
   // Under a lease, most reads need no round.
   replica.lease.request();
   if (replica.lease.isHeld) return false;
-  const [group, fairShare] = [replica.groupId, requester.caller?.fairShare];
   return reads.tryAddPlainRead({
     frame: copyFrame(frame),
     summary,
     requester,
-    group,
-    fairShare,
+    group: replica.groupId,
+    fairShare: requester.caller?.fairShare,
     deadline,
     mustNotForward,
   });

@@ -213,8 +213,7 @@ export class KvService implements MultiRaftService {
     const onCancel = (requester: Requester, requestId: number): void => this.#dispatcher.recall(requester, requestId);
     const tryPlainRequest: PlainRequestHandler = (frame, header, from, deadline, mustNotForward) =>
       this.#localShards.tryPlainRequest(frame, header, from, deadline, mustNotForward);
-    const routerDeps = { cluster, clock, counters, leaders, forwarder, onRequest, onCancel, fail };
-    const router = new Router({ ...routerDeps, tryPlainRequest });
+    const router = new Router({ cluster, clock, counters, leaders, forwarder, onRequest, onCancel, fail, tryPlainRequest });
     const client = new InternalClient(router);
     const { leaderWaits: leaderWaitPool, parkedReads: parkedPool } = pools;
     const dispatcher = new LeaderDispatcher({ cluster, turns, network, router, forwarder, leaders, leaderWaitPool });

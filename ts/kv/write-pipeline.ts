@@ -334,7 +334,9 @@ export class LeaderWritePipeline {
    */
   #respondToEntry({ index, waiters, proposedAt }: ProposedEntry, results: ResultCursor): void {
     const { buffer, batchCount } = results;
-    let [entryMicros, slowestMicros, slowest] = [0, 0, waiters[0]];
+    let entryMicros = 0;
+    let slowestMicros = 0;
+    let slowest = waiters[0];
     let answeredCount = 0;
     try {
       if (batchCount > waiters.length) throw new Error(`${batchCount} results for ${waiters.length} batches`);
@@ -347,7 +349,10 @@ export class LeaderWritePipeline {
           continue;
         }
         entryMicros += results.batchMicros;
-        if (results.batchMicros > slowestMicros) [slowestMicros, slowest] = [results.batchMicros, waiter];
+        if (results.batchMicros > slowestMicros) {
+slowestMicros = results.batchMicros;
+slowest = waiter;
+}
         const start = results.batchStart - FRAME_HEADER_BYTES;
         writeFrameHeader(buffer, start, FRAME.writeReply, waiter.group, waiter.requestId, /* deadlineMs */ 0);
         this.#reply(waiter, buffer.subarray(start, results.batchEnd));

@@ -51,7 +51,8 @@ export class Autopilot {
     const learners = metaReplica.isEstablishedLeader ? confStateOf(membership.conf).learners : [];
     this.#learners = new Map(
       learners.map((id) => {
-        const [previous, isFit] = [this.#learners.get(id), this.#isFit(id)];
+        const previous = this.#learners.get(id);
+        const isFit = this.#isFit(id);
         return [id, previous?.isFit === isFit ? previous : { isFit, since: now }];
       }),
     );
@@ -93,7 +94,7 @@ export class Autopilot {
     // from the start of this process.
     const isAbandoned = member?.isJoining === true && isLost && observedMs >= limits.replaceAfterMs;
     return {
-      ...{ id, machine, zone, isVoter },
+      id, machine, zone, isVoter,
       isHealthy: this.#isFit(id) && (isVoter || isStable),
       remainsInCluster: !isLost && mayVote(labels),
       isAbandoned: isAbandoned && !this.#placement.hostsShards(id),

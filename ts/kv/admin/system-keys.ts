@@ -22,7 +22,8 @@ export class SystemKeyClient implements SystemKeys {
   async scan(prefix: string, limit = Number.POSITIVE_INFINITY, reverse = false): Promise<ReadonlyMap<string, string>> {
     const entriesByKey = new Map<string, string>();
     // System keys are printable ASCII, so 0x7f sorts after every key with the prefix.
-    let [first, end] = [prefix, `${prefix}\x7f`];
+    let first = prefix;
+    let end = `${prefix}\x7f`;
     for (;;) {
       const count = Math.min(PAGE_KEYS_MAX, limit - entriesByKey.size);
       const response = await this.#client.request(

@@ -95,8 +95,8 @@ export class FrameAuditor {
       }
       case FRAME.placement: {
         const request = decodePlacementRequest(frameBody(frame));
-        const readableKey = 'key' in request &&
-          request.key !== undefined && { key: toJsonBytes(Buffer.from(request.key, 'base64')) };
+        const key = 'key' in request ? request.key : undefined;
+        const readableKey = key === undefined ? {} : { key: toJsonBytes(Buffer.from(key, 'base64')) };
         return actionUnlessReadOnly('shards', { ...request, ...readableKey }, /* readOnlyOperation */ 'shards');
       }
       case FRAME.users:

@@ -57,7 +57,8 @@ export class UserRefresher {
     this.#deps = deps;
     this.#accounts = accounts;
     this.#onChange = onChange;
-    const [revision, saved] = [deps.usersFile.savedUsersRevision(), deps.usersFile.savedUsers()];
+    const revision = deps.usersFile.savedUsersRevision();
+    const saved = deps.usersFile.savedUsers();
     const table = saved && decodeUserTable(saved);
     if (revision !== null && table) this.#newest = { revision, table };
     this.#wasFileDamaged = table === undefined;
@@ -83,7 +84,8 @@ export class UserRefresher {
         earlier !== undefined && earlier.revision >= latest.revision && !isDeepStrictEqual(earlier, latest);
       if (isWrong && earlier === this.#newest) {
         this.#rejected = earlier;
-        [this.#newest, this.#revision] = [undefined, Math.min(this.#revision, latest.revision - 1)];
+        this.#newest = undefined;
+        this.#revision = Math.min(this.#revision, latest.revision - 1);
       }
       this.#hasComparedWithLeader = true;
       await this.loadIfNewer(latest);
@@ -132,7 +134,10 @@ export class UserRefresher {
     if (appliedIndex === this.#polledAppliedIndex || (this.#revision < 0 && !this.#mayLoadFirstTable)) return;
     this.#isPollingLocal = true;
     try {
-      if (isQuarantined) return await (this.#newest && this.loadIfNewer(this.#newest));
+      if (isQuarantined) {
+if (this.#newest !== undefined) await this.loadIfNewer(this.#newest);
+return;
+}
       const revision = await userStore.localRevision();
       const newest = this.#newest;
       await this.loadIfNewer(newest === undefined || revision > newest.revision ? await userStore.readLocal() : newest);

@@ -224,7 +224,7 @@ export class SnapshotCoordinator {
   }
 
   /** Sends a probe to the leader of each group. Progress is no longer reported once a probe has failed. */
-  #probe(groups: readonly number[], onWaitingFor: Attempt['onWaitingFor']): Promise<StepReply[]> {
+  #probe(groups: readonly number[], onWaitingFor: OnWaitingFor | undefined): Promise<StepReply[]> {
     const pending = new Set(groups);
     const reportProgress = (): void => onWaitingFor?.(pending.values().next().value);
     const probe = async (group: number): Promise<StepReply> => {

@@ -72,7 +72,8 @@ export class RequestEvents {
 function deletionsIn(body: Uint8Array): Deletions {
   const copy = (bound: Uint8Array): Uint8Array => new Uint8Array(bound.subarray(0, BOUND_BYTES_MAX));
   const deletions = new Map<number, KeyRange>();
-  let [position, partsLeft] = [0, 0];
+  let position = 0;
+  let partsLeft = 0;
   for (const { kind, key, value, parts } of decodeCommands(body)) {
     if (partsLeft-- > 0) continue;
     if (INTERNAL_COMMANDS.includes(kind)) throw malformed('a command that only nodes may send');

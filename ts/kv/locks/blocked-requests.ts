@@ -110,7 +110,8 @@ export class BlockedRequests implements ResponseInterceptor {
   /** Queues the request for its keys. Returns false if it cannot wait, in which case the rejection is sent. */
   #enqueue(frame: Uint8Array, pending: PendingRequest, rejection: Uint8Array): boolean {
     if (!this.#replica.isEstablishedLeader || !pending.moveToPool(this.#lockWaitPool)) return false;
-    const [lockRequest, session] = [lockRequestOf(frame, this.#lockQueue.nextPriority()), sessionOf(frame)];
+    const lockRequest = lockRequestOf(frame, this.#lockQueue.nextPriority());
+    const session = sessionOf(frame);
     const blocked = {
       lockRequest,
       session,

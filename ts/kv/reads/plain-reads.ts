@@ -124,7 +124,8 @@ export class PlainReadExecutor<Read extends PlainRead> {
     const { readBatches, onServed, mustStop, clock } = this.#deps;
     const output = this.#output;
     const unserved: Read[] = [];
-    let [next, spentBytes] = [0, 0];
+    let next = 0;
+    let spentBytes = 0;
     while (next < reads.length && spentBytes < budgetBytes) {
       const input = this.#packInput(reads, next, logTime);
       const startedAt = clock.now();
@@ -132,7 +133,8 @@ export class PlainReadExecutor<Read extends PlainRead> {
       spentBytes += (clock.now() - startedAt) * READ_BYTES_PER_MS;
       if (written === 0) unserved.push(reads[next++] as Read);
       for (let offset = OUTPUT_START; offset < OUTPUT_START + written; ) {
-        const [read, length] = [reads[next++] as Read, u32At(output, offset)];
+        const read = reads[next++] as Read;
+        const length = u32At(output, offset);
         const start = offset + BATCH_HEADER_BYTES;
         const response = output.subarray(start - FRAME_HEADER_BYTES, start + length);
         offset += paddedReadBytes(length);

@@ -412,7 +412,8 @@ export class ReadExecutor {
       if (length >= SMALL_RESPONSE_BYTES) this.#largeResponseSinks.add(pending.sink);
       else this.#largeResponseSinks.delete(pending.sink);
       if (length === 0 && defersMisses) {
-        const [body, tag] = [bytes.slice(bodyOffset, bodyOffset + requestBytes), u32At(output, offset + 4)];
+        const body = bytes.slice(bodyOffset, bodyOffset + requestBytes);
+        const tag = u32At(output, offset + 4);
         this.#deferredReads.push({ round, pending, body, tag, scan: null, isLarge: false });
         spent += requestBytes;
       } else if (length === 0) {

@@ -107,10 +107,12 @@ export class ReadSnapshotTracker {
     if (snapshotId === undefined) {
       // The storage engine releases the snapshot itself after the last page.
       if (requested.type === 'existing') this.#open.delete(requested.id);
-    } else if (isDelivered)
+    } else if (isDelivered) {
       this.#open.set(snapshotId, { group: pending.group, requester: pending.requester, lastUsedAt: this.#clock.now() });
-    // The client never received its id.
-    else if (requested.type === 'open') this.#closeSnapshot(snapshotId, pending.group);
+    } else if (requested.type === 'open') {
+      // The client never received the id, so it cannot close the snapshot.
+      this.#closeSnapshot(snapshotId, pending.group);
+    }
   }
 }
 

@@ -109,9 +109,9 @@ export class ScanHandler {
     const { stateMachine, cluster, client } = this.#deps;
     stateMachine.closeReadSnapshot(snapshotId);
     // If the group no longer has a local replica, the leader is unknown and is not notified.
-    const { role = 'leader', leader = 0 } = cluster.find(group) ?? {};
-    if (role !== 'leader' && leader !== 0)
-      client.notifyPeer(nodeOf(leader), encodeCloseReadSnapshot(snapshotId, group, /* requestId */ 0));
+    const replica = cluster.find(group);
+    if (replica !== undefined && replica.role !== 'leader' && replica.leader !== 0)
+      client.notifyPeer(nodeOf(replica.leader), encodeCloseReadSnapshot(snapshotId, group, /* requestId */ 0));
   }
 }
 

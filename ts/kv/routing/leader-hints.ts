@@ -38,7 +38,8 @@ export class LeaderHints {
 
   /** Updates the hint, and notifies the listeners. Returns whether there is a new leader. */
   update({ target, endpoints, removed }: LeaderNotice): boolean {
-    const [previous, previousLeader] = [this.#notice, this.leader];
+    const previous = this.#notice;
+    const previousLeader = this.leader;
     const isSameTarget = target?.id === previous.target?.id && target?.address === previous.target?.address;
     if (isSameTarget && endpoints === previous.endpoints && !removed === !previous.removed) return false;
     // Keep the old target if it is equal, because listeners compare leaders by identity.

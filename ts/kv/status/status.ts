@@ -60,18 +60,8 @@ export function unreachableNodeStatus(
   address: string | undefined,
   peerAddress: string | undefined,
 ): FullNodeStatus {
-  const indexes = { term: 0, leader: 0, commitIndex: 0, appliedIndex: 0, lastIndex: 0, firstIndex: 0, revision: 0 };
-  const sizes = { logBytes: 0, storeBytes: 0, installing: false, diskFull: false };
-  const shards = { shardReplicas: 0, shardsLed: 0, shardsBehind: 0 };
-  const identity = {
-    id,
-    address,
-    peerAddress,
-    reachable: false,
-    role: 'unreachable',
-    directoryId: '',
-    version: '',
-    featureLevelMax: 0,
-  } as const;
-  return { ...identity, ...indexes, ...sizes, ...shards, peers: [] };
+  return {
+id, address, peerAddress, reachable: false, role: 'unreachable', directoryId: '', version: '', featureLevelMax: 0,
+term: 0, leader: 0, commitIndex: 0, appliedIndex: 0, lastIndex: 0, firstIndex: 0, revision: 0,
+logBytes: 0, storeBytes: 0, installing: false, diskFull: false, shardReplicas: 0, shardsLed: 0, shardsBehind: 0, peers: [] };
 }

@@ -262,7 +262,8 @@ export class Coordinator implements ResponseInterceptor {
   }
 
   #planLocks(batches: readonly CrossShardBatch[]): LockPlan {
-    const [keys, ranges] = [keysOf(batches), batches.flatMap((batch) => batch.ranges)];
+    const keys = keysOf(batches);
+    const ranges = batches.flatMap((batch) => batch.ranges);
     return ranges.length === 0 ? { keys } : planRangeLocks(keys, ranges, this.#deps.steps.shardStarts);
   }
 

@@ -30,7 +30,8 @@ export function planRangeLocks(
     .sort()
     .filter((bound, i, sorted) => bound !== (sorted[i - 1] ?? ''));
   const remaining = mergeOverlapping(ranges).reverse();
-  const [keys, gaps] = [new KeyedMap<string, number>(), new KeyedMap<string, CountedRange>()];
+  const keys = new KeyedMap<string, number>();
+  const gaps = new KeyedMap<string, CountedRange>();
   for (const [i, first] of bounds.entries()) {
     if (remaining.at(-1)?.end === first) remaining.pop();
     const range = remaining.at(-1);

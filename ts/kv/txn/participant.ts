@@ -54,7 +54,8 @@ export class Participant implements ResponseInterceptor {
 
   /** Handles a prepare step. */
   prepare(pending: PendingRequest, { key, value, operands }: DecodedCommand<typeof COMMAND.requestPrepare>): void {
-    const [priority, keys] = [toLatin1(value.subarray(0, LOCK_PRIORITY_BYTES)), value.subarray(LOCK_PRIORITY_BYTES)];
+    const priority = toLatin1(value.subarray(0, LOCK_PRIORITY_BYTES));
+    const keys = value.subarray(LOCK_PRIORITY_BYTES);
     const frame = encodeSingleCommand(this.#deps.replica.groupId, COMMAND.prepare, key, keys, operands);
     const requested = decodeLockRequests(keys);
     const lockRequest = new LockRequest('lock', priority, requested.keys, requested.gaps);

@@ -86,18 +86,29 @@ export class Transactions {
   #handleStep(frame: Uint8Array, pending: PendingRequest): void {
     const [step] = decodeCommands(frameBody(frame));
     pending.isTxnStep = true;
-    if (step?.kind === COMMAND.requestPrepare) this.#participant.prepare(pending, step);
-    else if (step?.kind === COMMAND.resolve) this.#participant.resolve(frame, pending, step);
-    else if (step?.kind === COMMAND.fetch) this.#participant.proposeRead(frame, pending);
-    else if (step?.kind === COMMAND.wound) {
-      this.#coordinator.wound(toLatin1(step.value));
-      rejectLockConflict(pending); // The participant ignores the response.
-    } else if (step?.kind !== COMMAND.decide)
-      throw malformed('a transaction step that only the coordinator itself may propose');
-    // A participant sends a decide step to ask for the outcome of the lock that `step.value` names. This aborts the
-    // transaction if it has not run yet. `requestAbort` refuses if the coordinator is about to use that lock.
-    else if (this.#coordinator.requestAbort(toLatin1(step.value))) this.#deps.writes.propose(frame, pending);
-    else rejectLockConflict(pending);
+    switch (step?.kind) {
+      case COMMAND.requestPrepare:
+        this.#participant.prepare(pending, step);
+        break;
+      case COMMAND.resolve:
+        this.#participant.resolve(frame, pending, step);
+        break;
+      case COMMAND.fetch:
+        this.#participant.proposeRead(frame, pending);
+        break;
+      case COMMAND.wound:
+        this.#coordinator.wound(toLatin1(step.value));
+        rejectLockConflict(pending); // The participant ignores the response.
+        break;
+      case COMMAND.decide:
+        // A participant sends a decide step to ask for the outcome of the lock that `step.value` names. This aborts the
+        // transaction if it has not run yet. `requestAbort` refuses if the coordinator is about to use that lock.
+        if (this.#coordinator.requestAbort(toLatin1(step.value))) this.#deps.writes.propose(frame, pending);
+        else rejectLockConflict(pending);
+        break;
+      default:
+        throw malformed('a transaction step that only the coordinator itself may propose');
+    }
   }
 
   /** True while the shard has locks or other cross-shard work, and for a short time afterwards. */

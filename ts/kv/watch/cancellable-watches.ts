@@ -12,7 +12,9 @@ export class CancellableWatches {
     const id = pending.requester.forwardId ?? pending.requestId;
     watches.add(id, pending);
     this.#byConnection.set(pending.sink, watches);
-    pending.observeResponses(() => watches.get(id) === pending && watches.remove(id));
+    pending.observeResponses(() => {
+if (watches.get(id) === pending) watches.remove(id);
+});
   }
 
   /** Does nothing if the watch is not waiting, because its response is then on the way. */

@@ -115,7 +115,9 @@ export class ChangeFeed {
     if (request.longPoll && request.nextUnsentKey === undefined) {
       const watcher = this.#watchers.add(request, pending);
       // A watcher that has left its cohort is already being served.
-      pending.waitCancellably(() => watcher.cohort.members.has(watcher) && this.#endWait(watcher));
+      pending.waitCancellably(() => {
+if (watcher.cohort.members.has(watcher)) this.#endWait(watcher);
+});
     } else this.#servePage(request, pending);
     this.#renewRetention();
     this.#requestApply();
@@ -261,13 +263,8 @@ export class ChangeFeed {
       // `cohort.position` is how far the scans have advanced this watcher, and `request.position` is the last position
       // that its client knows.
       const { pending, request, cohort } = watcher;
-      if (
-        !pending.releaseIfAbandoned() &&
-        pending.deadline > nearDeadline &&
-        cohort.position - request.position < PROGRESS_NOTIFY_BYTES
-      )
-        continue;
-      this.#endWait(watcher);
+      const hasAdvancedFar = cohort.position - request.position >= PROGRESS_NOTIFY_BYTES;
+      if (pending.releaseIfAbandoned() || pending.deadline <= nearDeadline || hasAdvancedFar) this.#endWait(watcher);
     }
   }
 

@@ -26,8 +26,9 @@ export class PrefixFilter {
   mayContain(bytes: Uint8Array, start: number, end: number): boolean {
     const longest = Math.min(end - start, this.#countByLength.length - 1);
     // In each iteration, `hash` is the hash of the key's first `length` bytes.
-    for (let length = 0, hash = HASH_SEED; length <= longest; hash = extendHash(hash, bytes[start + length++] ?? 0)) {
+    for (let length = 0, hash = HASH_SEED; length <= longest; length++) {
       if (this.#countByLength[length] !== 0 && this.#countByHash.has(hash)) return true;
+      hash = extendHash(hash, bytes[start + length] ?? 0);
     }
     return false;
   }
