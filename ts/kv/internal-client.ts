@@ -1,5 +1,5 @@
-import { Backoff } from '../base/backoff.js';
-import type { Clock } from '../base/clock.js';
+import { backoffMs } from '../base/backoff.js';
+import { type Clock, sleep } from '../base/clock.js';
 import { EraftError, type ErrorCode } from '../base/errors.js';
 import { stampRequest } from '../proto/command-batch.js';
 import { decodeError } from '../proto/connection-frames.js';
@@ -110,21 +110,19 @@ export function requestAsClient<T>(
  * After an attempt with an unknown outcome, no error is reported as `not-applied`.
  */
 export async function retryLeaderChanges<T>(clock: Clock, deadline: number, attempt: () => Promise<T>): Promise<T> {
-  const backoff = new Backoff(clock, /* no jitter */ () => 0, RETRY_DELAYS);
-  const waitToRetry = () =>
-    new Promise<boolean>((resolve) => {
-      const delayMs = backoff.wait(() => resolve(true)) ?? 0;
-      if (clock.now() + 2 * delayMs < deadline) return;
-      backoff.cancel();
-      resolve(false);
-    });
-  for (let isInDoubt = false; ; ) {
+  let isInDoubt = false;
+  for (let retries = 0; ; retries++) {
     try {
       return await attempt();
     } catch (error) {
       if (!EraftError.is(error)) throw error;
       isInDoubt ||= error.outcome === 'unknown';
-      if (LEADER_CHANGE_CODES.includes(error.code) && (await waitToRetry())) continue;
+      const delayMs = backoffMs(RETRY_DELAYS, retries);
+      // The next attempt must have at least as much time as the delay before it.
+      if (LEADER_CHANGE_CODES.includes(error.code) && clock.now() + 2 * delayMs < deadline) {
+        await sleep(clock, delayMs);
+        continue;
+      }
       if (!isInDoubt || error.outcome === 'unknown') throw error;
       const message = `the write was sent and may have been applied: ${error.message}`;
       throw new EraftError('ERAFT_OUTCOME_UNKNOWN', message, { cause: error });

@@ -1,11 +1,11 @@
 // Moves a standalone node's log time forward, for the tests of applications. The monotonic clock does not move, so no
 // request reaches its deadline.
 import type { Clock } from '../base/clock.js';
-import { COMMAND, encodeSingleCommand, SMALLEST_KEY } from '../proto/command-batch.js';
 import { FRAME } from '../proto/frame.js';
 import type { InternalClient } from './internal-client.js';
 import type { NodeDeps } from './node-deps.js';
 import type { LocalShard } from './shard.js';
+import { retainChangesFrame } from './watch/change-feed.js';
 
 interface SkipTimeDeps extends NodeDeps<'stateMachine'> {
   readonly shards: ReadonlyMap<number, LocalShard>;
@@ -28,12 +28,7 @@ export async function skipTime(deps: SkipTimeDeps, ms: number, advanceWallClock:
     replica.skipLogTime(ms);
     const range = stateMachine.keyRange(group);
     if (range === null || range.system) return;
-    const frame = encodeSingleCommand(
-      group,
-      COMMAND.retainChanges,
-      range.start.length > 0 ? range.start : SMALLEST_KEY,
-    );
-    await client.request(frame, FRAME.writeReply, () => expiry.onLogTimeSkipped());
+    await client.request(retainChangesFrame(group, range.start), FRAME.writeReply, () => expiry.onLogTimeSkipped());
   });
   await Promise.all(writes);
 }

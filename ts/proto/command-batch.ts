@@ -394,4 +394,16 @@ export function decodeCommands(body: Uint8Array): DecodedCommand[] {
   return commands;
 }
 
+/** Like `decodeCommands`, without sub-commands. The positions are then those of the batch's results. */
+export function decodeTopLevelCommands(body: Uint8Array): DecodedCommand[] {
+  const commands: DecodedCommand[] = [];
+  let partsLeft = 0;
+  for (const command of decodeCommands(body)) {
+    if (partsLeft-- > 0) continue;
+    partsLeft = command.parts;
+    commands.push(command);
+  }
+  return commands;
+}
+
 assertLittleEndian();

@@ -4,7 +4,7 @@ import type { WallClocks } from '../../multiraft/peers/wall-clocks.js';
 import { effectiveCostBudgets } from '../../proto/cost-budgets.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { encodeJson } from '../../proto/json-frames.js';
-import { decodeUsersRequest, type UserChange, type UsersRequest } from '../../proto/users.js';
+import { decodeUsersRequest, type UsersRequest } from '../../proto/users.js';
 import type { RecordEvent } from '../events/event.js';
 import type { InternalClient } from '../internal-client.js';
 import type { PendingRequest } from '../pending-request.js';
@@ -12,7 +12,7 @@ import { AccessControl, type AccessPolicy, ALLOW_ALL_POLICY, ANONYMOUS_USER } fr
 import { Accounts, type AccountsCopy, ENABLE_CERTIFICATES_ADVICE } from './accounts.js';
 import { AuditLog } from './audit.js';
 import { LOAD_DELAY_MS_MAX, UserRefresher, type UserRefresherDeps } from './user-refresher.js';
-import { applyUserChange, grantsCertificate, mayRevokeAccess, toUser, type UserTable } from './user-table.js';
+import { applyUserChange, grantsCertificate, mayRevokeAccess, toUser, type UserChangeRequest, type UserTable } from './user-table.js';
 
 export interface UserOptions {
   /** Whether access control is enabled. */
@@ -24,12 +24,6 @@ export interface UserOptions {
   /** The access policy to use if `auth` is false. Default: every caller may do everything. */
   readonly policy: AccessPolicy | undefined;
 }
-
-/**
- * A user change with its id. The field `change` is that id, which the client chooses at random so that a retry is
- * recognized.
- */
-type UserChangeRequest = UserChange & { readonly change: string };
 
 interface AppliedChange {
   readonly table: UserTable;

@@ -31,6 +31,12 @@ export interface UserTable {
   readonly changes: readonly string[];
 }
 
+/**
+ * A user change with its id. The field `change` is that id, which the client chooses at random so that a retry is
+ * recognized.
+ */
+export type UserChangeRequest = UserChange & { readonly change: string };
+
 export const NO_USERS: UserTable = { users: [], changes: [] };
 /** The user name of a caller that presents a node's root token, its built-in administrator credential. */
 export const ROOT = 'root';
@@ -79,13 +85,12 @@ export function decodeUserTable(json: Uint8Array): UserTable | undefined {
 /**
  * Returns the table that results from applying `request`.
  *
- * @param request - Its `change` field is a unique id that the client has chosen.
  * @param now - The bounds of the Unix time. They are far apart if the nodes' clocks disagree.
  * @throws EraftError ERAFT_BAD_REQUEST
  */
 export function applyUserChange(
   table: UserTable,
-  request: UserChange & { readonly change: string },
+  request: UserChangeRequest,
   now: TimeBounds,
 ): UserTable {
   const others = table.users.filter(({ name }) => name !== request.name);

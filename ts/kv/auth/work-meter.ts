@@ -9,7 +9,7 @@ import { EraftError } from '../../base/errors.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { LIMITS } from '../../base/limits.js';
 import { NumberMap } from '../../base/number-map.js';
-import { COMMAND, decodeCommands, hasCommandKind } from '../../proto/command-batch.js';
+import { COMMAND, decodeTopLevelCommands, hasCommandKind } from '../../proto/command-batch.js';
 import { decodeError } from '../../proto/connection-frames.js';
 import { FRAME, frameBody, readRequestId } from '../../proto/frame.js';
 import { type CommandResult, decodeResultBatch, rejectionOf } from '../../proto/result-batch.js';
@@ -94,10 +94,7 @@ export class WorkMeter {
 function meteredKindsOf(body: Uint8Array): (number | undefined)[] {
   const kinds: (number | undefined)[] = [];
   const appendedKeys = new KeyedMap<string, true>();
-  let partsLeft = 0;
-  for (const { kind, key, parts } of decodeCommands(body)) {
-    if (partsLeft-- > 0) continue;
-    partsLeft = parts;
+  for (const { kind, key } of decodeTopLevelCommands(body)) {
     const isAppend = kind === COMMAND.append;
     kinds.push(isAppend && appendedKeys.has(toLatin1(key)) ? undefined : kind);
     if (isAppend) appendedKeys.set(toLatin1(key), true);

@@ -2,7 +2,7 @@
 // because only that node knows the user.
 import { EraftError } from '../../base/errors.js';
 import type { KeyRange } from '../../base/key-range.js';
-import { COMMAND, decodeCommands, hasCommandKind, KIND_SPECS } from '../../proto/command-batch.js';
+import { COMMAND, decodeTopLevelCommands, hasCommandKind, KIND_SPECS } from '../../proto/command-batch.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { BATCH_STATUS, decodeResultBatch, type ResultBatch } from '../../proto/result-batch.js';
 import { malformed } from '../../proto/table-reader.js';
@@ -72,14 +72,9 @@ export class RequestEvents {
 function deletionsIn(body: Uint8Array): Deletions {
   const copy = (bound: Uint8Array): Uint8Array => new Uint8Array(bound.subarray(0, BOUND_BYTES_MAX));
   const deletions = new Map<number, KeyRange>();
-  let position = 0;
-  let partsLeft = 0;
-  for (const { kind, key, value, parts } of decodeCommands(body)) {
-    if (partsLeft-- > 0) continue;
+  for (const [position, { kind, key, value }] of decodeTopLevelCommands(body).entries()) {
     if (INTERNAL_COMMANDS.includes(kind)) throw malformed('a command that only nodes may send');
     if (kind === COMMAND.deleteRange) deletions.set(position, { first: copy(key), end: copy(value) });
-    partsLeft = parts;
-    position++;
   }
   return deletions;
 }

@@ -15,10 +15,14 @@ import { type Requester, sinkOf } from '../requester.js';
 export { BATCH_HEADER_BYTES };
 
 const FRAME_BYTES_MAX = 64 * KiB;
+/** The maximum number of reads in one call to the storage engine. */
 export const CALL_READS_MAX = 256;
 const OUTPUT_BYTES = 256 * KiB;
-/** Leaves room to replace the prefix of the first result with the longer header of its frame. */
-const OUTPUT_START = FRAME_HEADER_BYTES - BATCH_HEADER_BYTES;
+/**
+ * The offset of the first result in an output buffer. Each result has a short prefix, which is later overwritten by the
+ * longer header of the response frame. This offset leaves space for the difference.
+ */
+export const OUTPUT_START = FRAME_HEADER_BYTES - BATCH_HEADER_BYTES;
 
 /** The budget of response bytes per turn. Further reads wait for the next turn, so that other work is not starved. */
 export const TURN_BYTES = 4 * MiB;

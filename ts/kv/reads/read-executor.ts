@@ -1,3 +1,4 @@
+import { KiB, MiB } from '../../base/limits.js';
 import { EraftError } from '../../base/errors.js';
 import { invariant } from '../../base/invariant.js';
 import type { Pool } from '../../base/pool.js';
@@ -11,24 +12,17 @@ import type { PendingRequest } from '../pending-request.js';
 import { type Requester, type ResponseSink, sinkOf } from '../requester.js';
 import { checkLocalReadsAllowed, currentLogTime, isReadableSynchronously } from './local-reads.js';
 import { canAccept, type ParkedRead, ParkedReads } from './parked.js';
-import { PlainReadExecutor, paddedReadBytes, READ_BYTES_PER_MS, TURN_BYTES } from './plain-reads.js';
+import { CALL_READS_MAX, OUTPUT_START, PlainReadExecutor, paddedReadBytes, READ_BYTES_PER_MS, TURN_BYTES } from './plain-reads.js';
 import { type PendingScan, type QueuedPlainRead, ReadRound } from './read-round.js';
 
-const OUTPUT_BUFFER_BYTES = 256 * 1024;
-const OUTPUT_RETAINED_BYTES_MAX = 8 * 1024 * 1024;
-/**
- * The offset of the first result in the output buffer. Each result has a short prefix, which is later overwritten by
- * the longer header of the response frame. This offset leaves space for the difference.
- */
-const OUTPUT_START_OFFSET = FRAME_HEADER_BYTES - BATCH_HEADER_BYTES;
+const OUTPUT_BUFFER_BYTES = 256 * KiB;
+const OUTPUT_RETAINED_BYTES_MAX = 8 * MiB;
 
 /**
  * The per-turn budget for unparked reads. They are usually large, and are served after the other reads. The budget is
  * separate, so that those cannot starve them.
  */
-const UNPARKED_TURN_BYTES = 1024 * 1024;
-/** The maximum number of reads in one call to the storage engine. */
-const CALL_READS_MAX = 256;
+const UNPARKED_TURN_BYTES = MiB;
 /** The maximum number of reads and scans in flight on the read threads. Each may produce a full-size frame. */
 const ASYNC_READS_MAX = 32;
 /** The part of `ASYNC_READS_MAX` that scans may use. The remainder is reserved for point reads. */
@@ -388,20 +382,20 @@ export class ReadExecutor {
     const { groupId: group } = round.replica;
     const { bytes } = round.slab;
     const buffer = this.#isRunSmallOnly
-      ? this.#output.subarray(0, OUTPUT_START_OFFSET + SMALL_RESPONSE_BYTES)
+      ? this.#output.subarray(0, OUTPUT_START + SMALL_RESPONSE_BYTES)
       : this.#output;
     const startedAt = clock.now();
-    let result = stateMachine.read(group, bytes, round.nextOffset, end, buffer, OUTPUT_START_OFFSET, defersMisses);
+    let result = stateMachine.read(group, bytes, round.nextOffset, end, buffer, OUTPUT_START, defersMisses);
     while (result.kind === 'tooSmall' && !this.#isRunSmallOnly) {
-      this.#output = new Uint8Array(Math.max(2 * this.#output.length, OUTPUT_START_OFFSET + result.bytesNeeded));
-      result = stateMachine.read(group, bytes, round.nextOffset, end, this.#output, OUTPUT_START_OFFSET, defersMisses);
+      this.#output = new Uint8Array(Math.max(2 * this.#output.length, OUTPUT_START + result.bytesNeeded));
+      result = stateMachine.read(group, bytes, round.nextOffset, end, this.#output, OUTPUT_START, defersMisses);
     }
     if (result.kind === 'tooSmall') this.#parkNextRead(round, /* isLarge */ true);
     const written = result.kind === 'tooSmall' ? 0 : result.bytes;
     let spent = written + (clock.now() - startedAt) * READ_BYTES_PER_MS;
     const output = this.#output;
-    let offset = OUTPUT_START_OFFSET;
-    while (offset < OUTPUT_START_OFFSET + written) {
+    let offset = OUTPUT_START;
+    while (offset < OUTPUT_START + written) {
       const length = u32At(output, offset);
       const start = offset + BATCH_HEADER_BYTES;
       const pending = round.reads[round.nextRead] as PendingRequest;

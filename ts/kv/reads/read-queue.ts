@@ -1,3 +1,4 @@
+import { KiB } from '../../base/limits.js';
 import { EraftError } from '../../base/errors.js';
 import { invariant } from '../../base/invariant.js';
 import { NumberMap } from '../../base/number-map.js';
@@ -27,7 +28,7 @@ import { UnappliedWrites } from './unapplied-writes.js';
  */
 const ROUNDS_MAX = 64;
 /** The most request bytes of one round whose keys are compared with the unapplied writes. Further reads wait. */
-const COMPARED_READ_BYTES_MAX = 64 * 1024;
+const COMPARED_READ_BYTES_MAX = 64 * KiB;
 
 interface ReadQueueDeps extends NodeDeps<'cluster' | 'turns' | 'bufferPool' | 'log' | 'stateMachine' | 'counters'> {
   readonly executor: ReadExecutor;

@@ -1,3 +1,4 @@
+import { KiB, MiB } from '../../base/limits.js';
 import { toLatin1 } from '../../base/bytes.js';
 import { contains, type KeyRange } from '../../base/key-range.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
@@ -6,9 +7,9 @@ import { type DecodedCommand, decodeCommands, KIND_SPECS } from '../../proto/com
 import { type LogStore, type Lookup, RECORD_INFO, RECORD_INFO_LENGTH, RECORD_KINDS } from '../../storage/index.js';
 
 /** The most log bytes that one instance decodes. It bounds the work on the JavaScript thread. */
-const LOG_BYTES_MAX = 1024 * 1024;
+const LOG_BYTES_MAX = MiB;
 /** The usual size of the buffer for one read of the log. */
-const READ_BYTES = 32 * 1024;
+const READ_BYTES = 32 * KiB;
 /** The most deleted ranges with which a key is compared. */
 const RANGES_MAX = 64;
 

@@ -1,3 +1,5 @@
+import { fromLatin1, toLatin1 } from '../../base/bytes.js';
+import { prefixRange } from '../../base/key-range.js';
 import { type Clock, sleep } from '../../base/clock.js';
 import { MiB } from '../../base/limits.js';
 import { type MeasureSpanDeps, measureSpan } from '../measure-span.js';
@@ -126,9 +128,7 @@ export class SizeSplitCheck {
       spans.push({ key, weight });
       // The exact size of a prefix above the limit does not matter.
       const skipsPrefix = prefix !== undefined && weight > this.#sizeLimitBytes;
-      first = skipsPrefix
-        ? key.slice(0, -1) + String.fromCharCode(key.charCodeAt(key.length - 1) + 1)
-        : `${span.key}\0`;
+      first = skipsPrefix ? toLatin1(prefixRange(fromLatin1(key)).end) : `${span.key}\0`;
     }
     return spans;
   }

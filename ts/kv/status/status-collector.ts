@@ -1,3 +1,4 @@
+import type { RemovalProgress } from '../admin/placement-handler.js';
 import { EraftError } from '../../base/errors.js';
 import { highestLevel } from '../../base/feature-level.js';
 import { decodeStatusReply, encodeStatusReply } from '../../proto/connection-frames.js';
@@ -38,7 +39,7 @@ interface StatusCollectorDeps extends NodeDeps<'cluster' | 'stateMachine' | 'net
   readonly hasAuth: boolean;
   readonly hasCertificateUsers: () => boolean;
   readonly backupStatus: () => BackupStatus | undefined;
-  readonly removalProgress: (node: number) => { readonly progress: string; readonly isPaused: boolean };
+  readonly removalProgress: (node: number) => RemovalProgress;
   readonly shardProblems: () => Pick<FullNodeStatus, 'blockedSplits' | 'blockedTransactions'>;
 }
 

@@ -1,6 +1,6 @@
 // Measures the health data that `eraft doctor` and the web console evaluate. There is no timer: measurements are taken
 // only when a status is requested.
-import { readdir, readFile, statfs } from 'node:fs/promises';
+import { readdir, statfs } from 'node:fs/promises';
 import { isOutOfDescriptors, memoryUsage, openFilesLimit, residentMemoryLimit } from '../../base/process-limits.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { FollowerLag, Vitals } from '../../proto/vitals.js';
@@ -145,8 +145,8 @@ export class VitalSigns {
 }
 
 async function openFiles(): Promise<Vitals['files']> {
-  const [, limit] = /^Max open files\s+(\d+)/m.exec(await readFile('/proc/self/limits', 'latin1')) ?? [];
-  return limit === undefined ? undefined : { open: (await readdir('/proc/self/fd')).length, max: Number(limit) };
+  const max = openFilesLimit();
+  return Number.isFinite(max) ? { open: (await readdir('/proc/self/fd')).length, max } : undefined;
 }
 
 async function diskSpaceOf(dir: string): Promise<Vitals['disk']> {

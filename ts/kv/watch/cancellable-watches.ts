@@ -1,6 +1,6 @@
 import { NumberMap } from '../../base/number-map.js';
 import type { PendingRequest } from '../pending-request.js';
-import type { Requester, ResponseSink } from '../requester.js';
+import { type Requester, type ResponseSink, sinkOf } from '../requester.js';
 
 /** Finds the watch request that a `cancelWatch` frame names. A connection can cancel only its own watches. */
 export class CancellableWatches {
@@ -19,7 +19,7 @@ if (watches.get(id) === pending) watches.remove(id);
 
   /** Does nothing if the watch is not waiting, because its response is then on the way. */
   cancel(requester: Requester, requestId: number): void {
-    const watches = this.#byConnection.get(requester.sink ?? requester);
+    const watches = this.#byConnection.get(sinkOf(requester));
     const id = requester.forwardId ?? requestId;
     watches?.remove(id)?.cancel();
   }

@@ -1,3 +1,4 @@
+import { ALL_KEYS } from '../../base/key-range.js';
 import type { Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { FanOutPacer } from '../../base/fan-out-pacer.js';
@@ -38,17 +39,8 @@ const HEAD_WINDOW_BYTES = 256 * KiB;
  */
 const APPLY_COOLDOWN_BYTES_PER_MS = 4 * KiB;
 
-const UNBOUNDED = new Uint8Array(0);
-/**
- * Matches every key (the range is `[first, end)`) and, with all bits of `kinds` set, every kind of change. An empty
- * `cluster` skips the cluster id check.
- */
-const ALL_CHANGES_REQUEST = {
-  first: UNBOUNDED,
-  end: UNBOUNDED,
-  kinds: 0xff,
-  pageBytes: 128 * KiB,
-};
+/** Matches every key and, with all bits of `kinds` set, every kind of change. */
+const ALL_CHANGES_REQUEST = { ...ALL_KEYS, kinds: 0xff, pageBytes: 128 * KiB };
 
 interface ChangeFeedDeps
   extends NodeDeps<'cluster' | 'turns' | 'tags' | 'bufferPool' | 'stateMachine' | 'network' | 'clock' | 'limits'> {
@@ -157,10 +149,7 @@ if (watcher.cohort.members.has(watcher)) this.#endWait(watcher);
     const { groupId } = this.#replica;
     const range = stateMachine.keyRange(groupId);
     if (range === null || range.system) return;
-    // The command's key can be any key of this shard.
-    this.#deps.client.notify(
-      encodeSingleCommand(groupId, COMMAND.retainChanges, range.start.length > 0 ? range.start : SMALLEST_KEY),
-    );
+    this.#deps.client.notify(retainChangesFrame(groupId, range.start));
   }
 
   /** Asks the replica to apply its committed entries now. A cooldown keeps the RocksDB writes large under load. */
@@ -280,6 +269,11 @@ if (watcher.cohort.members.has(watcher)) this.#endWait(watcher);
       watcher.pending.reject(error);
     }
   }
+}
+
+/** Returns a write that makes a shard record its changes. Its key only has to be in the shard. */
+export function retainChangesFrame(group: number, start: Uint8Array): Uint8Array {
+  return encodeSingleCommand(group, COMMAND.retainChanges, start.length > 0 ? start : SMALLEST_KEY);
 }
 
 function lowest(positions: readonly number[]): number {
