@@ -10,8 +10,7 @@
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { EMPTY_RANGE, type KeyRange, singleKeyRange } from '../../base/key-range.js';
-import type { AclScope } from '../../proto/users.js';
-import { NO_RIGHTS, type Whoami } from '../../proto/users.js';
+import { type AclScope, NO_RIGHTS, type Whoami } from '../../proto/users.js';
 import type { NewEvent } from '../events/event.js';
 import type { AuditAction, AuditActor, AuditLog } from './audit.js';
 import { type FairShare, type Quota, QuotaError, type Slots, WORK_PER_REQUEST } from './quota.js';
@@ -63,8 +62,6 @@ export type Permission =
    * unknown request types.
    */
   | { readonly right: 'observe' | 'admin' };
-
-export type { AclScope };
 
 /** An authenticated identity. Every identity may open sessions and look up shards and leaders. */
 export interface Identity {

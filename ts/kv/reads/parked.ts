@@ -1,5 +1,4 @@
 // Backpressure for reads. A read is parked (set aside before it executes) while its sink has too much unsent data.
-import type { SendCapacity } from '../../base/send-capacity.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { ResponseSink } from '../requester.js';
 import type { PendingScan, ReadRound } from './read-round.js';
@@ -33,10 +32,7 @@ interface SinkQueues {
 }
 
 /** Returns whether a sink can accept a large or a small response now. */
-export function canAccept(
-  { sendCapacity = 'any' }: { readonly sendCapacity?: SendCapacity | undefined },
-  isLarge: boolean,
-): boolean {
+export function canAccept({ sendCapacity = 'any' }: ResponseSink, isLarge: boolean): boolean {
   return sendCapacity === 'any' || (sendCapacity === 'small' && !isLarge);
 }
 

@@ -23,7 +23,7 @@ export interface HistogramSnapshot {
 }
 
 /** A histogram with fixed buckets. Recording an observation does not allocate. */
-export class Histogram {
+class Histogram {
   readonly #bounds: readonly number[];
   readonly #counts: number[];
   #sum = 0;

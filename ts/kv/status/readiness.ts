@@ -26,7 +26,7 @@ const ROLE_PROBLEMS: Partial<Record<NodeRole, string>> = {
   identityMismatch: 'the cluster knows another data directory under the id of this node',
 };
 
-export interface ReadinessDeps {
+interface ReadinessDeps {
   readonly cluster: ClusterView;
   readonly clock: Clock;
   /** Returns false while access control would turn users away because their accounts are not available. */

@@ -67,7 +67,7 @@ export class StatusCollector {
       pending.reply(encodeStatusReply(JSON.stringify(status), pending.group, pending.requestId));
     const reject = (cause: unknown): void =>
       pending.reject(new EraftError('ERAFT_UNAVAILABLE', `cannot collect the status: ${String(cause)}`, { cause }));
-    if (pending.mustNotForward) respond(this.detailedStatus(frameBody(frame)[0] === WITH_USAGE));
+    if (pending.mustNotForward) respond(this.#detailedStatus(frameBody(frame)[0] === WITH_USAGE));
     else this.clusterStatus(pending.peerTimeoutMs(this.#deps.clock.now())).then(respond, reject);
   }
 
@@ -116,7 +116,7 @@ export class StatusCollector {
    * Returns the local status as it appears in the cluster status. It adds health measurements (`vitals`), the shards
    * that cannot be split, and the cross-shard transactions that are stuck.
    */
-  detailedStatus(withUsage: boolean): FullNodeStatus {
+  #detailedStatus(withUsage: boolean): FullNodeStatus {
     const { isStopped } = this.#deps.cluster;
     const vitals = isStopped ? undefined : this.#deps.vitals?.read();
     const { blockedSplits = [], blockedTransactions = [] } = isStopped ? {} : this.#deps.shardProblems();
@@ -168,7 +168,7 @@ export class StatusCollector {
     const { cluster } = this.#deps;
     const others = cluster.membership.ids.filter((id) => id !== cluster.nodeId);
     const replies = await Promise.all(others.map((id) => this.#fetchStatusWithClockSkew(id, timeoutMs, withUsage)));
-    return [this.detailedStatus(withUsage), ...replies].sort((a, b) => a.id - b.id);
+    return [this.#detailedStatus(withUsage), ...replies].sort((a, b) => a.id - b.id);
   }
 
   async #collectClusterStatus(timeoutMs: number, withUsage: boolean): Promise<FullClusterStatus> {

@@ -1,4 +1,4 @@
-import type { AclScope } from '../../kv/auth/access-control.js';
+import type { AclScope } from '../../proto/users.js';
 import type { Reply, ReplyOrPromise } from './replies.js';
 import type { Args } from './request-reader.js';
 
