@@ -88,8 +88,8 @@ export class PlacementHandler {
     // From here on, the request may take effect even if it times out.
     pending.markDispatched();
     pending.timeoutReason = () => this.#timeoutReason(request);
-    const splitKey = request.type === 'split' && !request.force ? base64ToLatin1Key(request.key) : '';
-    if (!this.#deps.splitRule.mayApplyTo(splitKey)) this.#submit(request, pending);
+    const splitKey = request.type === 'split' && !request.force ? base64ToLatin1Key(request.key) : undefined;
+    if (splitKey === undefined || !this.#deps.splitRule.mayApplyTo(splitKey)) this.#submit(request, pending);
     else
       this.#checkSplitRule(splitKey)
         .then(() => this.#submit(request, pending))

@@ -38,7 +38,7 @@ export class FrameAuditor {
   /** For each audited request id, the function that logs its outcome. */
   readonly #pendingActions = new Map<number, (outcome: string) => void>();
   /** The last consistency request. A client polls by repeating its request, and only the first one is audited. */
-  #lastConsistencyRequest = '';
+  #lastConsistencyRequest: string | undefined;
   readonly #rules: FrameRules;
 
   constructor(rules: FrameRules) {
@@ -155,6 +155,6 @@ function userAction(request: UsersRequest): AuditAction | undefined {
   if (!('change' in request)) return undefined;
   // Keep the change id out of the log. If the request issues an access token, log the token's public id instead of its
   // hash.
-  const { type, change: _, hash, ...details } = { hash: '', ...request };
-  return { action: `users.${type}`, details: hash === '' ? details : { ...details, id: tokenIdFromHash(hash) } };
+  const { type, change: _, hash, ...details } = { hash: undefined, ...request };
+  return { action: `users.${type}`, details: hash === undefined ? details : { ...details, id: tokenIdFromHash(hash) } };
 }

@@ -2,6 +2,7 @@
 // take no part in the snapshot protocol itself, so a slow client cannot block writes.
 
 import type { Clock } from '../../base/clock.js';
+import { NEVER_WAIT } from '../reads/revision-waits.js';
 import { EraftError } from '../../base/errors.js';
 import { leavesEnoughFree } from '../../base/pool.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
@@ -36,9 +37,8 @@ interface ClientRef {
   readonly requester: Requester;
   /** True if the snapshot serves one `getMany` or MGET instead of a scan. */
   readonly isShortLived: boolean;
-  /** The snapshot id. Zero while the snapshot is being created. */
-  id: number;
-  expiresAt: number;
+  /** Undefined while the snapshot is being created. */
+  snapshot?: { readonly id: number; readonly expiresAt: number };
 }
 
 interface CrossShardSnapshotHandlerDeps {
@@ -93,7 +93,7 @@ export class CrossShardSnapshotHandler {
 
   async #open(scope: SnapshotScope, isShortLived: boolean, pending: PendingRequest): Promise<CrossShardSnapshot> {
     if (scope.ranges.length === 0) throw malformed('a cross-shard snapshot without key ranges');
-    const ref = { requester: pending.requester, isShortLived, id: 0, expiresAt: 0 };
+    const ref: ClientRef = { requester: pending.requester, isShortLived };
     this.#assertCapacity(ref, [...this.#clientRefs]);
     this.#clientRefs.add(ref);
     const onWaitingFor = (group: number | undefined): void => {
@@ -105,10 +105,9 @@ export class CrossShardSnapshotHandler {
     try {
       const isWanted = (): boolean => !pending.releaseIfAbandoned();
       const { id, shards } = await this.#deps.coordinator.acquire(scope, isWanted, onWaitingFor);
-      ref.id = id;
-      ref.expiresAt = this.#deps.clock.now() + SHORT_IDLE_TIMEOUT_MS;
+      ref.snapshot = { id, expiresAt: this.#deps.clock.now() + SHORT_IDLE_TIMEOUT_MS };
       // Snapshots that are being created count as one, because they may be shared. Now it is known whether this one is.
-      const others = [...this.#clientRefs].filter((other) => other.id !== 0 && other.id !== id);
+      const others = [...this.#clientRefs].filter(({ snapshot }) => snapshot !== undefined && snapshot.id !== id);
       this.#assertCapacity(ref, others);
       return { id, shards };
     } catch (error) {
@@ -127,7 +126,7 @@ export class CrossShardSnapshotHandler {
   #assertCapacity(ref: ClientRef, others: readonly ClientRef[]): void {
     const readSnapshotsMax = this.#deps.readSnapshotsMax;
     const sameKind = others.filter(({ isShortLived }) => isShortLived === ref.isShortLived);
-    const openCount = new Set(sameKind.map(({ id }) => id)).size;
+    const openCount = new Set(sameKind.map(({ snapshot }) => snapshot?.id)).size;
     const heldByClient = sameKind.filter(({ requester }) => holderOf(requester) === holderOf(ref.requester)).length;
     const isFair = leavesEnoughFree(readSnapshotsMax - openCount - 1, heldByClient, /* heldByUser */ 0);
     if (!isFair || others.length >= CLIENT_REFS_MAX) {
@@ -151,9 +150,10 @@ export class CrossShardSnapshotHandler {
     if (id === undefined) return false;
     const node = coordinator.nodeOf(id, pending.group) ?? (participant.has(id) ? cluster.nodeId : undefined);
     if (node === undefined) return false;
-    for (const ref of this.#refsOf(pending.requester, id))
-      ref.expiresAt =
-        this.#deps.clock.now() + (ref.isShortLived ? SHORT_IDLE_TIMEOUT_MS : this.#deps.readSnapshotIdleMs);
+    for (const ref of this.#refsOf(pending.requester, id)) {
+      const idleMs = ref.isShortLived ? SHORT_IDLE_TIMEOUT_MS : this.#deps.readSnapshotIdleMs;
+      ref.snapshot = { id, expiresAt: this.#deps.clock.now() + idleMs };
+    }
     if (node !== cluster.nodeId) {
       if (!pending.mustNotForward && this.#deps.forwarder.forward(frame, pending, node)) return true;
       throw snapshotLostError(`node ${node}, which holds part of this cross-shard snapshot, is unreachable`);
@@ -162,21 +162,21 @@ export class CrossShardSnapshotHandler {
     // storage engine would report ERAFT_WRONG_SHARD, although no shard has split.
     if (!this.#deps.participant.canRead(id, pending.group))
       throw snapshotLostError(`node ${node} does not hold shard ${pending.group} of this cross-shard snapshot`);
-    if (this.#deps.cluster.find(pending.group)?.isQuarantined)
+    if (cluster.find(pending.group)?.isQuarantined)
       throw snapshotLostError(
         `the replica on node ${node} that holds part of this cross-shard snapshot is damaged or has diverged`,
       );
     // The storage engine finds the data by snapshot id and key, and ignores the group. So queue the read on the meta
-    // group, which every node has. A minimum revision of -1 means that the read does not wait for any write.
+    // group, which every node has.
     const reads = this.#deps.shards.get(META_GROUP)?.reads;
-    if (readSummary === null) reads?.addScan(body, /* linearizable */ false, -1, pending, /* onSnapshotMissing */ null);
-    else reads?.addRead(body, { ...readSummary, minRevision: -1 }, pending);
+    if (readSummary === null) reads?.addScan(body, /* linearizable */ false, NEVER_WAIT, pending, /* onSnapshotMissing */ null);
+    else reads?.addRead(body, { ...readSummary, minRevision: NEVER_WAIT }, pending);
     return true;
   }
 
   tick(now: number): void {
     for (const ref of this.#clientRefs)
-      if (ref.id !== 0 && (!ref.requester.alive || now > ref.expiresAt)) this.#release(ref);
+      if (ref.snapshot !== undefined && (!ref.requester.alive || now > ref.snapshot.expiresAt)) this.#release(ref);
     this.#deps.coordinator.tick(now);
     this.#deps.participant.tick(now);
   }
@@ -187,11 +187,12 @@ export class CrossShardSnapshotHandler {
   }
 
   #refsOf(requester: Requester, id: number): ClientRef[] {
-    return id === 0 ? [] : [...this.#clientRefs].filter((ref) => ref.id === id && ref.requester === requester);
+    return [...this.#clientRefs].filter((ref) => ref.snapshot?.id === id && ref.requester === requester);
   }
 
   #release(ref: ClientRef | undefined): void {
-    if (ref !== undefined && this.#clientRefs.delete(ref)) this.#deps.coordinator.release(ref.id);
+    if (ref === undefined || !this.#clientRefs.delete(ref)) return;
+    if (ref.snapshot !== undefined) this.#deps.coordinator.release(ref.snapshot.id);
   }
 }
 

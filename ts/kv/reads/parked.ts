@@ -3,24 +3,24 @@ import type { PendingRequest } from '../pending-request.js';
 import type { ResponseSink } from '../requester.js';
 import type { PendingScan, ReadRound } from './read-round.js';
 
-/** A read or scan that is paused because its connection cannot accept the response yet. */
-export interface ParkedRead {
+interface ParkedRequest {
   /** Becomes invalid if the replica stops or loses leadership. */
   readonly round: ReadRound;
-  /** Tracks the request until it has a response. */
   readonly pending: PendingRequest;
-  /** The encoded request. */
-  readonly body: Uint8Array;
-  /**
-   * The id of the callback that receives the storage engine's result. Zero for a scan, whose callback is registered
-   * only when the scan starts.
-   */
-  readonly tag: number;
-  /** Null for a point read. */
-  readonly scan: PendingScan | null;
   /** True if the response is known or expected to be large. */
   readonly isLarge: boolean;
 }
+
+export interface ParkedPointRead extends ParkedRequest {
+  readonly kind: 'point';
+  /** The encoded request. */
+  readonly body: Uint8Array;
+  /** The id of the callback that receives the storage engine's result. A scan gets one only when it starts. */
+  readonly tag: number;
+}
+
+/** A read or scan that is paused because its connection cannot accept the response yet. */
+export type ParkedRead = ParkedPointRead | (ParkedRequest & { readonly kind: 'scan'; readonly scan: PendingScan });
 
 /**
  * The parked reads of one sink. Small responses do not wait for large ones, because one sink may serve many clients

@@ -11,7 +11,7 @@ import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
 import { type Requester, type ResponseSink, sinkOf } from '../requester.js';
 import { checkLocalReadsAllowed, currentLogTime, isReadableSynchronously } from './local-reads.js';
-import { canAccept, type ParkedRead, ParkedReads } from './parked.js';
+import { canAccept, type ParkedPointRead, type ParkedRead, ParkedReads } from './parked.js';
 import { CALL_READS_MAX, OUTPUT_START, PlainReadExecutor, paddedReadBytes, READ_BYTES_PER_MS, TURN_BYTES } from './plain-reads.js';
 import { type PendingScan, type QueuedPlainRead, ReadRound } from './read-round.js';
 
@@ -73,7 +73,7 @@ export class ReadExecutor {
   #readyRounds: ReadRound[] = [];
   #unparkedRounds: ReadRound[] = [];
   /** The misses that wait for the read threads, oldest first. They remain charged to the pool of pending reads. */
-  #deferredReads: ParkedRead[] = [];
+  #deferredReads: ParkedPointRead[] = [];
   #deferredRounds: ReadRound[] = [];
   /** The unparked read that was most recently passed to the read threads. */
   #lastAsyncUnparked: PendingRequest | undefined;
@@ -174,8 +174,9 @@ export class ReadExecutor {
    * the leadership that they rely on.
    */
   sweep(): void {
-    this.#parked.sweep(({ tag, pending }) => {
-      this.#deps.tags.release(tag);
+    this.#parked.sweep((parked) => {
+      const { pending } = parked;
+      if (parked.kind === 'point') this.#deps.tags.release(parked.tag);
       if (!pending.releaseIfAbandoned()) pending.rejectNotLeader();
     });
     this.#deferredReads = this.#deferredReads.filter(({ tag, pending }) => {
@@ -196,7 +197,7 @@ export class ReadExecutor {
       else {
         this.#onAsyncDone(pending);
         const tag = this.registerCompletion(pending, round);
-        this.#park({ round, pending, body, tag, scan: null, isLarge });
+        this.#park({ kind: 'point', round, pending, body, tag, isLarge });
       }
     });
   }
@@ -366,7 +367,7 @@ export class ReadExecutor {
     const tag = u32At(slab.bytes, round.nextOffset + 4);
     const start = round.nextOffset + BATCH_HEADER_BYTES;
     if (pending.releaseIfAbandoned()) this.#deps.tags.release(tag);
-    else this.#park({ round, pending, body: slab.bytes.slice(start, start + length), tag, scan: null, isLarge });
+    else this.#park({ kind: 'point', round, pending, body: slab.bytes.slice(start, start + length), tag, isLarge });
     round.nextRead += 1;
     round.nextOffset += paddedReadBytes(length);
   }
@@ -408,7 +409,7 @@ export class ReadExecutor {
       if (length === 0 && defersMisses) {
         const body = bytes.slice(bodyOffset, bodyOffset + requestBytes);
         const tag = u32At(output, offset + 4);
-        this.#deferredReads.push({ round, pending, body, tag, scan: null, isLarge: false });
+        this.#deferredReads.push({ kind: 'point', round, pending, body, tag, isLarge: false });
         spent += requestBytes;
       } else if (length === 0) {
         this.#asyncReads.push(pending);
@@ -430,8 +431,7 @@ export class ReadExecutor {
     const { pending, body, onSnapshotMissing } = scan;
     if (pending.releaseIfAbandoned()) return false;
     if (!canAccept(pending.sink, /* isLarge */ true)) {
-      // The scan has no tag yet.
-      this.#park({ round, pending, body, tag: 0, scan, isLarge: true });
+      this.#park({ kind: 'scan', round, pending, scan, isLarge: true });
       return false;
     }
     const { stateMachine, tags } = this.#deps;
@@ -453,11 +453,11 @@ export class ReadExecutor {
   }
 
   #park(parked: ParkedRead): void {
-    const { pending, tag } = parked;
+    const { pending } = parked;
     const { sink } = pending;
     // A read that is parked only to lower its priority is not charged to `#parkedPool`.
     if (!canAccept(sink, parked.isLarge) && !pending.moveToPool(this.#parkedPool)) {
-      this.#deps.tags.release(tag);
+      if (parked.kind === 'point') this.#deps.tags.release(parked.tag);
       const message = 'too many reads are waiting for clients that are not consuming their responses. Retry later';
       pending.reject(new EraftError('ERAFT_OVERLOADED', message));
       return;
@@ -468,15 +468,15 @@ export class ReadExecutor {
   /** Collects reads that can continue into new rounds, one per replica and term. */
   #toRounds(reads: readonly ParkedRead[]): ReadRound[] {
     const rounds: ReadRound[] = [];
-    for (const { round: originalRound, scan, body, tag, pending } of reads) {
-      const { replica, term } = originalRound;
+    for (const read of reads) {
+      const { replica, term } = read.round;
       let round = rounds.find((other) => other.replica === replica && other.term === term);
       if (round === undefined) {
         round = new ReadRound(replica, this.#deps.bufferPool, term);
         rounds.push(round);
       }
-      if (scan !== null) round.scans.push(scan);
-      else round.addRead(body, tag, pending);
+      if (read.kind === 'scan') round.scans.push(read.scan);
+      else round.addRead(read.body, read.tag, read.pending);
     }
     return rounds;
   }

@@ -196,7 +196,7 @@ export class ReadQueue {
   /**
    * Queues a ScanRequest. `body` is valid only during the call.
    *
-   * @param minRevision - As in `addRead`. Pass -1 to never wait, as for a scan of an open read snapshot.
+   * @param minRevision - As in `addRead`. `NEVER_WAIT` for a scan of an open read snapshot.
    * @param onSnapshotMissing - Called if the read snapshot is not on this node. Returns true if it has handled the
    *   request.
    */

@@ -13,6 +13,9 @@ import type { InternalClient } from '../internal-client.js';
 import type { PendingRequest } from '../pending-request.js';
 import { LINEARIZABLE_PROBE, revisionProbeFrame } from '../revision-probe.js';
 
+/** A `minRevision` that even a replica without state has reached; see `RevisionWaits.appliedRevision`. */
+export const NEVER_WAIT = -1;
+
 /** Returns whether a shard with this key range contains all keys of a request. After a split it may no longer do so. */
 type CoversKeys = (range: GroupRange) => boolean;
 

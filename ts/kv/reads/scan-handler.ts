@@ -1,3 +1,4 @@
+import { NEVER_WAIT } from './revision-waits.js';
 import { EraftError } from '../../base/errors.js';
 import { decodeCloseReadSnapshot, encodeCloseReadSnapshot } from '../../proto/connection-frames.js';
 import { encodeFrame, FRAME, frameBody } from '../../proto/frame.js';
@@ -14,7 +15,6 @@ import type { LocalShard } from '../shard.js';
 import { ReadSnapshotTracker } from './read-snapshots.js';
 
 const EMPTY_BYTES = new Uint8Array(0);
-const NEVER_WAIT = -1;
 
 interface ScanHandlerDeps extends NodeDeps<'cluster' | 'stateMachine' | 'clock'> {
   readonly client: InternalClient;

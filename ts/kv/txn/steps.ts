@@ -15,6 +15,9 @@ import { advanceResolution, type Resolution, type StepResult, type TxnLock } fro
 /** The response to a prepare step that is about to time out in a lock queue that moves. Only nodes receive it. */
 export const QUEUE_MOVING = new EraftError('ERAFT_KEY_QUEUED', 'older transactions are still queued for the keys');
 
+/** Stands for a shard that is missing from the shard map. No group has this id, so it never has a leader. */
+const UNKNOWN_GROUP = 0;
+
 export class StepSender {
   readonly #client: InternalClient;
   readonly #cluster: ClusterView;
@@ -37,9 +40,9 @@ export class StepSender {
     return 3 * this.timeoutMs;
   }
 
-  /** Returns the shard that has `key`. Group 0, which never has a leader, stands for an unknown shard. */
+  /** Returns the shard that has `key`, or `UNKNOWN_GROUP`. */
   groupOf(key: string): number {
-    return this.#cluster.shardMap.shardOf(key)?.group ?? 0;
+    return this.#cluster.shardMap.shardOf(key)?.group ?? UNKNOWN_GROUP;
   }
 
   /** The first key of each shard. */
@@ -79,7 +82,7 @@ export class StepSender {
     else {
       const { key, chunk, highestRevision } = current;
       const group = this.groupOf(key);
-      if (group === 0) advance('refused');
+      if (group === UNKNOWN_GROUP) advance('refused');
       else this.send(group, createCommand(COMMAND.resolve, fromLatin1(key), chunk.bytes, { highestRevision }), advance);
     }
   }
