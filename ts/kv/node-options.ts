@@ -40,7 +40,7 @@ import type { TlsContext } from '../tls/tls.js';
 import { isWildcard, type NodeId, parseHostPort } from '../transport/address.js';
 import type { Network } from '../transport/network.js';
 import { NoNetwork } from '../transport/no-network.js';
-import { TcpNetwork } from '../transport/tcp-network.js';
+import { TcpNetwork, type TcpNetworkOptions } from '../transport/tcp-network.js';
 import type { AccessPolicy } from './auth/access-control.js';
 import type { UserOptions } from './auth/user-handler.js';
 import { computeBootstrapId } from './bootstrap-id.js';
@@ -252,28 +252,12 @@ export function resolveSettings(options: CoreNodeOptions, tls?: TlsContext): Nod
   const keepAlive = options.keepAlive ?? true;
   const clock = options.environment?.clock ?? systemClock({ keepAlive });
   const random = options.environment?.random ?? Math.random;
-  const listen = options.peerListen ?? peers.get(id) ?? '';
-  // `parseHostPort` throws if an address is invalid.
-  if (listen !== '' || !hasNoPeers) for (const address of [listen, ...peers.values()]) parseHostPort(address);
-  // Without a `peers` list, `listen` is also the address that other nodes are told to connect to.
-  if (hasNoPeers && listen !== '' && isWildcard(parseHostPort(listen).host)) {
-    const reason = `${listen} is a wildcard address, which other nodes cannot use to reach this node`;
-    throw new EraftError(
-      'ERAFT_CONFIG',
-      `${reason}. Listen for peers on a specific address or host name of this machine`,
-    );
-  }
-  const tcpOptions = { listen, peers, clock, random, logger: options.logger ?? SILENT_LOGGER, keepAlive, tls };
-  const network = (nodeId: NodeId): Network => {
-    if (options.environment?.network !== undefined) return options.environment.network(nodeId);
-    if (listen === '') return new NoNetwork();
-    const certificateProblem = tls && checkNodeIdentity(tls.credentials.nodeId, nodeId);
-    if (certificateProblem !== undefined)
-      throw new EraftError('ERAFT_TLS', `the certificate ${certificateProblem}. Give this node its own certificate`);
-    // The largest entry and the largest response must not fill the queue, which would then drop heartbeats.
-    const queueBytesMax = Math.max(limits.peerQueueBytesMax, 3 * LIMITS.entryBytesMax);
-    return new TcpNetwork({ ...tcpOptions, id: nodeId, queueBytesMax });
-  };
+  const logger = options.logger ?? SILENT_LOGGER;
+  const listen = resolvePeerListen(options, id, peers);
+  // The largest entry and the largest response must not fill the queue, which would then drop heartbeats.
+  const queueBytesMax = Math.max(limits.peerQueueBytesMax, 3 * LIMITS.entryBytesMax);
+  const network = (nodeId: NodeId): Network =>
+    options.environment?.network?.(nodeId) ?? createNetwork({ id: nodeId, listen, peers, clock, random, logger, keepAlive, tls, queueBytesMax });
   const bootstrapId = computeBootstrapId(
     options.clusterName ?? 'eraft',
     hasNoPeers ? [id] : [...peers.keys()],
@@ -302,17 +286,42 @@ export function resolveSettings(options: CoreNodeOptions, tls?: TlsContext): Nod
     users: resolveUserOptions(options),
     // An application's own state machine has no interface for reading events.
     recordsEvents: options.recordsEvents ?? options.kind !== 'stateMachine',
-    logger: tcpOptions.logger,
+    logger,
     storage: resolveStorageTuning(memoryBytes, options.storage),
     inflightBatchesMax: options.inflightBatchesMax ?? INFLIGHT_BATCHES_MAX,
   };
+}
+
+/** Returns the node's peer address, after validating it and those of its peers. */
+function resolvePeerListen(options: CoreNodeOptions, id: NodeId, peers: ReadonlyMap<NodeId, string>): string {
+  const listen = options.peerListen ?? peers.get(id) ?? '';
+  // `parseHostPort` throws if an address is invalid.
+  if (listen !== '' || peers.size > 0) for (const address of [listen, ...peers.values()]) parseHostPort(address);
+  // Without a `peers` list, `listen` is also the address that other nodes are told to connect to.
+  if (peers.size === 0 && listen !== '' && isWildcard(parseHostPort(listen).host)) {
+    const reason = `${listen} is a wildcard address, which other nodes cannot use to reach this node`;
+    throw new EraftError(
+      'ERAFT_CONFIG',
+      `${reason}. Listen for peers on a specific address or host name of this machine`,
+    );
+  }
+  return listen;
+}
+
+function createNetwork(options: TcpNetworkOptions): Network {
+  const { id, listen, tls } = options;
+  if (listen === '') return new NoNetwork();
+  const certificateProblem = tls && checkNodeIdentity(tls.credentials.nodeId, id);
+  if (certificateProblem !== undefined)
+    throw new EraftError('ERAFT_TLS', `the certificate ${certificateProblem}. Give this node its own certificate`);
+  return new TcpNetwork(options);
 }
 
 /**
  * Returns the access control settings. Rejects a root token without `auth`, because the token would suggest that the
  * node is protected when it is not.
  */
-function resolveUserOptions(options: Partial<CoreNodeOptions>): UserOptions {
+function resolveUserOptions(options: CoreNodeOptions): UserOptions {
   const { auth = false, rootToken, usersMaxAgeMs: maxAgeMs, access } = options;
   // A node asks for a confirmation every two seconds, and an election may delay it.
   if (maxAgeMs !== undefined && !(Number.isSafeInteger(maxAgeMs) && maxAgeMs >= 5_000))

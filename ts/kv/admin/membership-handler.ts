@@ -87,6 +87,16 @@ export class MembershipHandler {
   }
 
   #change(request: MembershipChange, pending: PendingRequest): void {
+    this.#validate(request);
+    pending.timeoutReason = this.#changeTimeoutReason();
+    // From here on, a timeout must report that the change may have been applied.
+    pending.markDispatched();
+    if (request.type === 'cancelRemoval') this.decommissioner.dropUnstored(request.id);
+    if (request.type === 'remove' || request.type === 'replace') this.decommissioner.request(request, pending);
+    else this.#propose(request, pending);
+  }
+
+  #validate(request: MembershipChange): void {
     const { cluster } = this.#deps;
     const clusterKind = clusterKindOf(this.#bootstrapId);
     if (request.type === 'join' && (request.kind ?? 'store') !== clusterKind)
@@ -107,12 +117,6 @@ export class MembershipHandler {
     // A new leader's log may hold a removal that its committed configuration does not show yet.
     if (request.type === 'cancelRemoval' && !cluster.metaReplica.isEstablishedLeader)
       throw new EraftError('ERAFT_UNAVAILABLE', 'the new leader has not committed an entry yet. Retry');
-    pending.timeoutReason = this.#changeTimeoutReason();
-    // From here on, a timeout must report that the change may have been applied.
-    pending.markDispatched();
-    if (request.type === 'cancelRemoval') this.decommissioner.dropUnstored(request.id);
-    if (request.type === 'remove' || request.type === 'replace') this.decommissioner.request(request, pending);
-    else this.#propose(request, pending);
   }
 
   #propose(request: MembershipChange, pending: PendingRequest): void {
