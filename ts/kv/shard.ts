@@ -45,9 +45,9 @@ export class LocalShard implements ReplicaListener {
   readonly leaderHints: LeaderHints;
   /** Measures the request load, to decide when and where to split the shard. */
   readonly meter: LoadMeter;
-  readonly #deps: ShardDeps;
   /** Deletes keys whose TTL has run out. */
   readonly expiry: KeyExpiry;
+  readonly #deps: ShardDeps;
   /** Serves watches. Null until the first watch. */
   #changeFeed: ChangeFeed | null = null;
 
@@ -81,7 +81,7 @@ export class LocalShard implements ReplicaListener {
   onControlTurn(): void {
     this.#deps.readRoutes.onReplicaActive(this.replica);
     this.#deps.controlTurnTask.onControlTurn(this.replica);
-    this.transactions.onApplied();
+    this.transactions.onControlTurn();
   }
 
   /** Sends the waiting reads and watches to another replica. `LeaderWritePipeline` withholds the results of writes. */

@@ -25,11 +25,11 @@ export class ReadLeaseOption {
 
   tick(): void {
     const clusterMs = this.#deps.membership.conf.readLeaseMs;
-    if (clusterMs === undefined) this.#record();
+    if (clusterMs === undefined) this.#proposeOption();
     else if (clusterMs !== this.#loggedMs) this.#log(clusterMs);
   }
 
-  #record(): void {
+  #proposeOption(): void {
     const { membership, metaReplica } = this.#deps;
     if (this.#optionMs === undefined || !metaReplica.isEstablishedLeader || !metaReplica.changes.isEmpty) return;
     metaReplica.changes.request(

@@ -55,7 +55,7 @@ export class WorkMeter {
     if (!hasCommandKind(body, this.#caller.hasQuota ? METERED_KINDS : REDIS_KINDS)) return;
     const kinds = meteredKindsOf(body);
     this.#pending.add(readRequestId(frame), kinds);
-    if (kinds.includes(COMMAND.redis)) this.#countRedisFrames(1);
+    if (kinds.includes(COMMAND.redis)) this.#chargeRedisFrames(1);
   }
 
   /** The work of the requests in flight will never be known, so each frame is charged a whole budget. */
@@ -64,7 +64,7 @@ export class WorkMeter {
     this.#redisFrameCount = 0;
   }
 
-  #countRedisFrames(delta: number): void {
+  #chargeRedisFrames(delta: number): void {
     this.#redisFrameCount += delta;
     this.#caller.fairShare?.chargeWork(delta * REDIS_FRAME_WORK);
   }
@@ -75,7 +75,7 @@ export class WorkMeter {
     if (this.#pending.size === 0) return;
     const kinds = this.#pending.remove(readRequestId(frame));
     if (kinds?.includes(COMMAND.redis)) {
-      this.#countRedisFrames(-1);
+      this.#chargeRedisFrames(-1);
       // A request that has timed out may still run.
       if (frame[0] === FRAME.error && decodeError(frameBody(frame)).outcome === 'unknown')
         this.#caller.fairShare?.chargeUnknownWork();

@@ -47,8 +47,7 @@ interface Leadership {
 interface LocalSnapshot {
   readonly id: number;
   state: ParticipantState;
-  /** The groups whose writes the barrier has paused. */
-  readonly targets: (Leadership & { readonly resume: () => void })[];
+  readonly pausedGroups: (Leadership & { readonly resume: () => void })[];
   /** The last log index in each group's read snapshot. */
   readonly pinnedIndexes: Map<number, number>;
   /** The groups whose keys can be read on this node. */
@@ -181,10 +180,10 @@ export class SnapshotParticipant {
         return this.#pin(snapshot, effect.group, effect.shard);
       case 'resume':
         snapshot.barrierTimer?.cancel();
-        for (const { resume } of snapshot.targets) resume();
+        for (const { resume } of snapshot.pausedGroups) resume();
         break;
       case 'confirmLeadership':
-        return Promise.all(snapshot.targets.splice(0).map((target) => this.#confirmLeadership(target))).then(() => []);
+        return Promise.all(snapshot.pausedGroups.splice(0).map((paused) => this.#confirmLeadership(paused))).then(() => []);
       case 'renew':
         snapshot.renewedAt = this.#deps.clock.now();
         break;
@@ -212,7 +211,7 @@ export class SnapshotParticipant {
     const pause = async (group: number): Promise<ShardLock[]> => {
       const leadership = this.#requireLeadership(group);
       const { replica } = leadership;
-      snapshot.targets.push({ ...leadership, resume: replica.pauseProposing() });
+      snapshot.pausedGroups.push({ ...leadership, resume: replica.pauseProposing() });
       await this.#waitUntil(leadership, deadline, () => replica.appliedIndex >= replica.lastIndex);
       snapshot.pinnedIndexes.set(group, replica.appliedIndex);
       return await this.#dispatch(snapshot, { type: 'applied', group, shard: shardByGroup.get(group) });
@@ -351,7 +350,7 @@ function newSnapshot(id: number, now: number): LocalSnapshot {
   return {
     id,
     state: { phase: 'new' },
-    targets: [],
+    pausedGroups: [],
     pinnedIndexes: new Map(),
     readableGroups: new Set(),
     createdAt: now,
@@ -359,8 +358,8 @@ function newSnapshot(id: number, now: number): LocalSnapshot {
   };
 }
 
-function findGrownGroup({ targets, pinnedIndexes }: LocalSnapshot): number | undefined {
-  return targets.find(({ replica }) => replica.lastIndex !== pinnedIndexes.get(replica.groupId))?.replica.groupId;
+function findGrownGroup({ pausedGroups, pinnedIndexes }: LocalSnapshot): number | undefined {
+  return pausedGroups.find(({ replica }) => replica.lastIndex !== pinnedIndexes.get(replica.groupId))?.replica.groupId;
 }
 
 /** Leaves out the copies of other shards' locks that `group` stores for the transactions that it coordinates. */

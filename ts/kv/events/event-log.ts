@@ -58,7 +58,7 @@ export class EventLog {
 
   /** Stores an event in the background. Its `node` defaults to this node. Never throws or waits. */
   record(event: NewEvent): void {
-    if (!this.#isRecording || this.#isRetry(event)) return;
+    if (!this.#isRecording || !this.#rememberWrite(event)) return;
     const timeMs = Math.max(0, Math.floor(this.#deps.unixMs()));
     this.#buffer.add({ node: this.#deps.cluster.nodeId, ...event, timeMs });
     this.#schedule(FIRST_DELAY_MS);
@@ -129,12 +129,14 @@ export class EventLog {
     return this.#sender + hex(++this.#sequence);
   }
 
-  #isRetry({ writeId }: NewEvent): boolean {
+  /** Returns false if the event's write is already known, because its client has retried it. */
+  #rememberWrite({ writeId }: NewEvent): boolean {
     const ids = this.#recentWriteIds;
-    if (writeId === undefined) return false;
-    if (ids.has(writeId)) return true;
-    if (ids.add(writeId).size > WRITE_IDS_MAX) ids.delete(ids.values().next().value ?? '');
-    return false;
+    if (writeId === undefined) return true;
+    if (ids.has(writeId)) return false;
+    ids.add(writeId);
+    if (ids.size > WRITE_IDS_MAX) ids.delete(ids.values().next().value as string);
+    return true;
   }
 }
 

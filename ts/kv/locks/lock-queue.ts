@@ -100,6 +100,7 @@ export class LockRequest {
 }
 
 export class LockQueue {
+  /** The locks of transactions. `#shared` holds the ordinary reads and writes. */
   readonly #exclusive = new Set<LockRequest>();
   readonly #shared = new Set<LockRequest>();
   /**

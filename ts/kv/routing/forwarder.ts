@@ -89,7 +89,7 @@ export class Forwarder {
     const { network, cluster, clock, counters, turns, limits } = this.#deps;
     if (this.#inFlight.size >= this.#sweepThreshold) this.#sweep();
     const pool = this.#poolOf(frame, pending);
-    if (!pending.fitsIn(pool, /* bytes */ 0)) {
+    if (!pending.fitsIn(pool, /* frameBytes */ 0)) {
       const message = `too many forwarded requests are waiting for a response (${pool.items}). Retry later`;
       pending.reject(new EraftError('ERAFT_OVERLOADED', message));
       return true;
@@ -119,7 +119,7 @@ export class Forwarder {
     this.#inFlight.add(forwardId, { pending, nextHop });
     if (pending.isWatch) pending.waitCancellably(() => this.#cancelWatch(pending, nextHop, forwardId));
     pending.markDispatched();
-    pending.charge(pool, /* bytes */ 0);
+    pending.charge(pool, /* frameBytes */ 0);
     // The metrics do not count status queries.
     if (pending.kind !== FRAME.status) counters.forwarded++;
     turns.requestNetworkFlush();

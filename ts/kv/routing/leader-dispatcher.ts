@@ -175,7 +175,7 @@ export class LeaderDispatcher {
     const { forwarder, leaders } = this.#deps;
     const target = this.#targetOf(route);
     if (target === undefined || !forwarder.forward(frame, pending, target)) return false;
-    const hints = typeof route === 'number' ? leaders.hintsPointingTo(target, route) : leaders.hintsOf(route.groupId);
+    const hints = typeof route === 'number' ? leaders.pointHintsTo(target, route) : leaders.hintsOf(route.groupId);
     if (!pending.mustNotForward) hints?.sendHintOnce(pending.requester);
     return true;
   }

@@ -43,10 +43,10 @@ export class LeaderTracker {
   }
 
   /**
-   * Returns the hints of a group without a usable local replica. `node` may be a follower if the leader is unreachable.
-   * The meta group has no such hints, because its hints also carry the cluster's endpoints.
+   * Updates and returns the hints of a group without a usable local replica. `node` may be a follower if the leader is
+   * unreachable. The meta group has no such hints, because its hints also carry the cluster's endpoints.
    */
-  hintsPointingTo(node: number, group: number): LeaderHints | undefined {
+  pointHintsTo(node: number, group: number): LeaderHints | undefined {
     if (group === META_GROUP) return undefined;
     const hints = this.#remote.get(group) ?? new LeaderHints(this.#deps.cluster.nodeId, group);
     this.#remote.set(group, hints);

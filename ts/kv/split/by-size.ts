@@ -112,7 +112,7 @@ export class SizeSplitCheck {
     let first = start;
     let rulePrefix: string | undefined;
     while (isWanted() && totalWeight(this.#limitWeights(spans)) < SCAN_FACTOR_MAX * this.#sizeLimitBytes) {
-      const span = await this.#measureSpan(first, spanBytes);
+      const span = await this.#measureThrottled(first, spanBytes);
       if (span === null) break;
       if (rulePrefix === undefined || !span.key.startsWith(rulePrefix)) rulePrefix = await prefixOf(span.key);
       const prefix = hashTagPrefix(rulePrefix ?? span.key) ?? rulePrefix;
@@ -139,7 +139,7 @@ export class SizeSplitCheck {
   }
 
   /** Measures one span, and then sleeps. Returns the span's last key and size, or null if no key is left. */
-  async #measureSpan(first: string, bytes: number): Promise<WeightedKey | null> {
+  async #measureThrottled(first: string, bytes: number): Promise<WeightedKey | null> {
     const { clock } = this.#deps;
     const startedAt = clock.now();
     const span = await measureSpan(this.#deps, this.#group, first, bytes);

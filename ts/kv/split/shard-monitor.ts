@@ -92,8 +92,8 @@ export class ShardSplitMonitor {
     await this.#applyDecision({ by: 'load', limit }, await this.#loadCheck.endPeriod(now, limit, this.#prefixOf));
   }
 
-  /** Returns whether `scanSize` should run. `estimate` is the shard's approximate size in bytes. */
-  isSizeScanDue(now: number, estimate: number): boolean {
+  /** Records `estimate`, the shard's approximate size in bytes, and returns whether `scanSize` should run. */
+  checkSize(now: number, estimate: number): boolean {
     const sizeState = this.#sizeCheck?.checkEstimate(estimate);
     if (sizeState === 'small') this.#blockedSplits.delete('size');
     return (

@@ -70,7 +70,8 @@ export class AutoSplitter {
     this.#monitors.set(shard, monitor);
     if (!monitor.isValid) return;
     void this.#catchAndLog(monitor, monitor.checkLoad(now));
-    if (!monitor.isSizeScanDue(now, range.bytes) || this.#sizeScanQueue.has(monitor)) return;
+    const isScanDue = monitor.checkSize(now, range.bytes);
+    if (!isScanDue || this.#sizeScanQueue.has(monitor)) return;
     // Start the scan loop if the queue was empty. Otherwise the loop is already running, and will reach this monitor.
     if (this.#sizeScanQueue.add(monitor).size === 1) void this.#runSizeScans();
   }

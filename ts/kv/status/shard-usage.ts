@@ -71,7 +71,7 @@ export class ShardUsageMonitor {
   report(): ShardUsage[] {
     const now = this.#deps.clock.now();
     const counts = [...this.#deps.shards.values()]
-      .flatMap((shard) => this.#countOf(shard) ?? [])
+      .flatMap((shard) => this.#ensureCount(shard) ?? [])
       .slice(0, SHARDS_LISTED_MAX);
     for (const count of counts) {
       const hasChanged = count.completed?.appliedIndex !== count.shard.replica.appliedIndex;
@@ -86,8 +86,8 @@ export class ShardUsageMonitor {
     });
   }
 
-  /** Returns undefined unless this node leads the shard and the shard holds client keys. */
-  #countOf(shard: LocalShard): KeyCount | undefined {
+  /** Returns the count of the shard's current range, or undefined unless it holds client keys and this node leads it. */
+  #ensureCount(shard: LocalShard): KeyCount | undefined {
     const { groupId, isEstablishedLeader, isStopped } = shard.replica;
     const range = this.#deps.cluster.shardMap.find(groupId);
     if (isStopped || !isEstablishedLeader || range === undefined || range.system) return undefined;
@@ -118,7 +118,7 @@ export class ShardUsageMonitor {
 
   /** Counts the next span of keys, and returns whether the pass continues. */
   async #countSpan(count: KeyCount): Promise<boolean> {
-    if (this.#countOf(count.shard) !== count) return false;
+    if (this.#ensureCount(count.shard) !== count) return false;
     const { groupId, appliedIndex } = count.shard.replica;
     count.running ??= { appliedIndex, nextKey: count.start, fullSpans: 0, shortSpans: 0, keys: 0, bytes: 0 };
     const pass = count.running;

@@ -124,11 +124,8 @@ export class Transactions {
     this.#participant.onProposed(index, waiters);
   }
 
-  /**
-   * Called in each control turn of the replica. A new leader resolves the locks that it finds, as soon as it is
-   * established.
-   */
-  onApplied(): void {
+  /** A new leader resolves the locks that it finds, as soon as it is established. */
+  onControlTurn(): void {
     const { isEstablishedLeader, term } = this.#deps.replica;
     if (!isEstablishedLeader || this.#recoveredTerm === term) return;
     this.#recoveredTerm = term;
