@@ -20,8 +20,9 @@ export function clusterKindOf(bootstrapId: string): ClusterKind {
 }
 
 /**
- * Returns the bootstrap id: 32 hex digits of a hash of the cluster name and the node ids of the initial cluster. Only
- * nodes with the same bootstrap id can form a cluster.
+ * Returns the bootstrap id, which has 32 hex digits. They are a hash of the cluster name and the node ids of the
+ * initial cluster. For a custom state machine, only the last 16 are, and follow `STATE_MACHINE_PREFIX`. Only nodes
+ * with the same bootstrap id can form a cluster.
  *
  * Addresses are not hashed, because they may change. Two clusters with the same name and node ids are distinguished
  * later, by the random ids of their data directories.

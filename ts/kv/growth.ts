@@ -132,6 +132,7 @@ function assertSameBatch(original: Uint8Array, restricted: Uint8Array): void {
   );
 }
 
+/** Removes the value that a command would store or compare. A `lock` keeps the request id at its start. */
 function withoutData(command: DecodedCommand): DecodedCommand {
   if (!KIND_SPECS[command.kind]?.addsDataToKey && command.kind !== COMMAND.valueIs) return command;
   return { ...command, value: command.value.subarray(0, command.kind === COMMAND.lock ? LOCK_REQUEST_ID_BYTES : 0) };

@@ -32,7 +32,7 @@ interface LocalShardsDeps {
 }
 
 /**
- * Serves the requests that are addressed to one shard. Each `FrameHandler` decides whether the local replica serves the
+ * Serves the requests that are addressed to one shard. Each handler decides whether the local replica serves the
  * request, or whether it goes to the leader. Idle shards cost nothing in a turn.
  */
 export class LocalShards {

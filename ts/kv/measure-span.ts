@@ -18,7 +18,7 @@ export interface MeasureSpanDeps extends StorageReadDeps {
 }
 
 /**
- * Scans a local replica on a reader thread, from the key `first` until it has read about `bytes` bytes or a few
+ * Scans a local replica on a read thread, from the key `first` until it has read about `bytes` bytes or a few
  * milliseconds have passed. Returns undefined if no key is left.
  */
 export async function measureSpan(
@@ -31,6 +31,7 @@ export async function measureSpan(
     deps.stateMachine.measureSize(group, tag, fromLatin1(first), Math.min(bytes, UINT32_MAX)),
   );
   if (result.length === 0) return undefined;
+  // The layout is `bytes u64, keys u32, last key`; see `KvStateMachine.measureSize`.
   return {
     bytes: Number(result.readBigUInt64LE(0)),
     keys: result.readUInt32LE(8),

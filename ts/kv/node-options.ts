@@ -64,7 +64,7 @@ export interface Environment {
   readonly build: Build;
 }
 
-/** The options that need no type of a feature. `KvNodeOptions` extends them. */
+/** A node's options, without those of features such as backups. `KvNodeOptions` adds these. */
 export interface CoreNodeOptions {
   /** The data directory. Only one node can have it open at a time. */
   readonly dir: string;
@@ -179,7 +179,7 @@ export function dataDirOptionsOf(
   const storageOptions = {
     ...settings.storage,
     dir: options.dir,
-    // Peers detect by the incarnations that a directory was rolled back, and a restore that a backup is from a copy.
+    // Incarnations let peers detect a rolled-back directory, and let a restore detect a backup that a copy has made.
     trackIncarnations: true,
     repair: address !== '', // accept a corrupt log, because peers can resend the lost entries
     onProgress: () => void events.emit('progress'),

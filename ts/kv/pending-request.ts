@@ -19,7 +19,7 @@ export interface ResponseInterceptor {
   onResponse(pending: PendingRequest, response: Uint8Array): ResponseAction;
 }
 
-/** The node on which a request is pending. */
+/** What a request needs from its node in order to be rejected. `Router` implements it. */
 export interface Rejector {
   countRejection(code: ErrorCode): void;
   /** Returns an ERAFT_NOT_LEADER error that names the group's leader, if it is known. */
@@ -163,7 +163,10 @@ export class PendingRequest {
     this.#interceptor = interceptor;
   }
 
-  /** `isDelivered` is false if the request already has a response, or if the requester has disconnected. */
+  /**
+   * Sets the request's only observer. `isDelivered` is false if the request already has a response, or if the requester
+   * has disconnected.
+   */
   observeResponses(observer: (frame: Uint8Array, isDelivered: boolean) => void): void {
     this.#observer = observer;
   }

@@ -13,6 +13,7 @@
 // - ts/kv/reads: linearizable and stale reads, and scans.
 // - ts/kv/watch: requests that wait for changes.
 // - ts/kv/txn: cross-shard transactions.
+// - ts/kv/locks: the queue of requests for keys that such transactions have locked.
 // - ts/kv/cross-shard-snapshot: point-in-time views of several shards.
 // - ts/kv/split: splits shards that are too large or too busy.
 // - ts/kv/auth: users, authentication and authorization.
@@ -139,13 +140,13 @@ interface KvServiceDeps
  * clients call it from above, and the Raft layer from below.
  */
 export class KvService implements MultiRaftService {
-  /** Set this only on a node without client ports, because any client could use up the reserve. */
+  /** Lets commands use the disk reserve. Set it only on a node without client ports: any client could use it up. */
   reservePolicy: ReservePolicy = () => 0;
   readonly nodeId: NodeId;
   /** Listeners must authorize each request with this object, because `handle` does not check access. */
   readonly access: AccessControl;
   readonly users: Pick<UserHandler, 'setRootToken' | 'share'>;
-  /** Creates Raft snapshots on request. */
+  /** Reads the state of local replicas, and compacts their logs. */
   readonly snapshots: SnapshotProvider;
   readonly eventLog: EventLog;
   readonly backups: BackupProvider;
@@ -224,7 +225,7 @@ export class KvService implements MultiRaftService {
     this.#dispatcher = dispatcher;
     this.#handshakes = new HandshakeHandler({ cluster, metaReplica, clock, router, leaders, inflightBatchesMax });
 
-    // Each part's type names those of these that it uses.
+    // Several parts receive all of these, but the type of each exposes only those that it uses.
     const common = { cluster, turns, tags, stateMachine, network, clock, wallClocks, random, logger, limits, client };
 
     // ---- Shards

@@ -17,7 +17,7 @@ interface SkipTimeDeps extends NodeDeps<'stateMachine'> {
  * Resolves when every shard has committed an entry with the new time. That entry renews the recording of changes. It
  * must be the first one, because a change after the recording has lapsed would end all watches.
  *
- * @param advanceWallClock - Called at the moment of the skip. At any other, the difference would count as downtime.
+ * @param advanceWallClock - Called at the moment of the skip. Otherwise the skip would also count as downtime.
  */
 export async function skipTime(deps: SkipTimeDeps, ms: number, advanceWallClock: () => void): Promise<void> {
   const { shards, client, clock, stateMachine } = deps;

@@ -163,7 +163,10 @@ export class LeaderWritePipeline {
     proposalPool.adjust(-costIn(proposalPool, write.frameBytes), write, -1);
   }
 
-  /** Returns undefined if it rejected the request. Without a session, no later batch depends on this one. */
+  /**
+   * Returns the batch to propose while disks lack room (growth.ts). If it has a refused command but no session, no
+   * later batch depends on it, so this rejects the whole request and returns undefined.
+   */
   #withoutRefusedData(body: Uint8Array, pending: PendingRequest): Uint8Array | undefined {
     const restricted = this.#deps.growth.restrict(body);
     if (!restricted?.hasRefusal) return restricted?.body ?? body;

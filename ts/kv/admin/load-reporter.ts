@@ -25,6 +25,7 @@ export class LoadReporter {
     const elapsedMs = now - this.#sampledAt;
     // A node that has only the meta group can neither give nor take a leader.
     if (cpu === undefined || shards.size < 2 || elapsedMs < cpu.intervalMs) return;
+    // In the first sample, `elapsedMs` is infinite. It thus reports no leaders, and only records their counts.
     this.#sampledAt = now;
     const leaders = this.#sampleLeaders(elapsedMs);
     const utilization = cpu.sample();

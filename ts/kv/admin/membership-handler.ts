@@ -32,6 +32,7 @@ export class MembershipHandler {
   readonly #deps: MembershipHandlerDeps;
   readonly #placement: PlacementHandler;
   readonly #bootstrapId: string;
+  /** Claiming a backup target takes time. A claim that ends after a different change has arrived must not undo it. */
   #latestBackupChange: MembershipChange | undefined;
 
   /** @param bootstrapId - Shows whether the cluster runs a key-value store or a custom state machine. */

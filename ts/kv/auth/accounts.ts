@@ -198,7 +198,6 @@ export class Accounts {
   }
 }
 
-/** Builds the response to a `whoami` request. */
 function whoamiOf({ name, rights }: Account, token: TokenInfo | null): Whoami {
   return { name, ...rights, authenticated: true, token };
 }
@@ -236,6 +235,7 @@ function createAccount(
 /** Returns whether every key of the range starts with `prefix`. */
 function prefixCovers(prefix: Uint8Array, keys: KeyRange): boolean {
   if (keys instanceof SingleKeyRange) return startsWith(keys.first, prefix);
+  // A range whose bounds are equal contains no key, so any prefix covers it (see `READ_EMPTY_RANGE`).
   const hasEqualBounds = !hasKeys(keys) && equalBytes(keys.first, keys.end);
   return hasEqualBounds || (startsWith(keys.first, prefix) && covers(prefixRange(prefix), keys));
 }

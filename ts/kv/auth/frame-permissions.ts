@@ -42,8 +42,9 @@ interface FrameRule {
 export type FrameRules = Readonly<Record<number, FrameRule>>;
 
 /**
- * Returns the permissions that the sender must all have. An empty list allows every caller. @throws EraftError
- * ERAFT_BAD_REQUEST
+ * Returns the permissions that the sender must all have. An empty list allows every caller.
+ *
+ * @throws EraftError ERAFT_BAD_REQUEST
  */
 export function framePermissions(rules: FrameRules, frame: Uint8Array): readonly Permission[] {
   const { kind, group } = readFrameHeader(frame);

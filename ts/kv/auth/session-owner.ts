@@ -26,6 +26,7 @@ export function withSessionOwner(frame: Uint8Array, requester: Requester): Uint8
   const body = frameBody(frame);
   // The leader rejects a register command that is not alone.
   if (!hasCommandKind(body, REGISTER) || decodeBatchSummary(body).headerCount !== 1) return frame;
+  // A 48-bit hash of the name. It is never zero, which would be encoded like a session without an owner.
   const owner = 1 + createHash('sha256').update(name).digest().readUIntLE(0, 6);
   const register = createCommand(COMMAND.register, EMPTY, EMPTY, { owner });
   return Buffer.concat([frame.subarray(0, FRAME_HEADER_BYTES), replaceCommands(body, [register])]);

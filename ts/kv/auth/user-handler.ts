@@ -225,7 +225,7 @@ export class UserHandler {
   }
 
   async #applyChange(request: UserChangeRequest, pending: PendingRequest): Promise<AppliedChange> {
-    // These two fields make a later timeout report that the change may have been applied.
+    // These two marks make a later timeout report that the change may have been applied.
     pending.isAdminChange = true;
     pending.markDispatched();
     // Retry until the request times out or its client disconnects.

@@ -40,7 +40,7 @@ export class UserRefresher {
   #loadedTable = NO_USERS;
   /** The newest table that is in the users file, or is being written to it. */
   #newest: VersionedUserTable | undefined;
-  /** The store may then lack a confirmed revocation, so only the leader can supply the first table. */
+  /** Without the users file, only the leader can supply the first table: the store may lack a confirmed revocation. */
   readonly #wasFileDamaged: boolean;
   #hasComparedWithLeader = false;
   /** A table from a diverged replica, which the leader's has replaced. */
@@ -61,6 +61,7 @@ export class UserRefresher {
     const saved = deps.usersFile.savedUsers();
     const table = saved && decodeUserTable(saved);
     if (revision !== null && table) this.#newest = { revision, table };
+    // `table` is null if none was ever saved, and undefined if the saved one cannot be decoded.
     this.#wasFileDamaged = table === undefined;
     if (this.#wasFileDamaged) deps.logger.warn('the users file is damaged, so users must wait for a leader');
   }
@@ -85,6 +86,7 @@ export class UserRefresher {
       if (isWrong && earlier === this.#newest) {
         this.#rejected = earlier;
         this.#newest = undefined;
+        // Lets `loadIfNewer` accept the leader's table, although its revision is not higher.
         this.#revision = Math.min(this.#revision, latest.revision - 1);
       }
       this.#hasComparedWithLeader = true;

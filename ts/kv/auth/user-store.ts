@@ -57,6 +57,7 @@ export class UserStore {
   async mayHaveMetaRows(): Promise<boolean> {
     const { client, cluster } = this.#deps;
     for (const row of META_ROWS) if (hasRow(await this.#scanLocal(/* keysOnly */ true, row))) return true;
+    // Without a leader, the linearizable read would only time out.
     if (cluster.metaReplica.leader === 0) return true;
     const readLatest = (row: MetaRow) =>
       client.request(encodeUsersScan(/* keysOnly */ true, row), FRAME.scanPage, hasRow);
@@ -71,8 +72,8 @@ export class UserStore {
   }
 
   /**
-   * Reads the table from the local state machine, without its value if `keysOnly` is set. Bypasses the client read
-   * queues, so that a user cannot delay its own revocation by filling them.
+   * Reads the table, or else `row`, from the local state machine, without its value if `keysOnly` is set. Bypasses the
+   * client read queues, so that a user cannot delay its own revocation by filling them.
    */
   #scanLocal(keysOnly: boolean, row?: MetaRow): Promise<Uint8Array> {
     const { cluster, stateMachine } = this.#deps;

@@ -168,8 +168,7 @@ export class SnapshotCoordinator {
         const id = this.#retain(attempt.id, plan, requests.length);
         for (const { resolve } of requests) resolve(id);
       } catch (error) {
-        // Also fail the newly queued requests, so that they repeat discovery: a shard may have failed since their
-        // probes.
+        // Also fail the newly queued requests, so that they probe again: a shard may have failed meanwhile.
         for (const { reject } of [...requests, ...this.#queue.splice(0)]) reject(error);
       }
       await sleep(this.#deps.clock, Math.max(0, Math.ceil(this.#nextSnapshotAt - this.#deps.clock.now())));

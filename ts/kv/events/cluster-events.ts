@@ -33,7 +33,7 @@ export class ClusterEvents {
     if (role !== 'leader' || this.#ledTerms.get(replica) === term) return;
     this.#ledTerms.set(replica, term);
     const { nodeId, membership } = this.#cluster;
-    // Only a state that `eraft restore` or `eraft recover` has made has such revisions, but no cluster id.
+    // `eraft restore` and `eraft recover` skip at least 2^32 revisions. No other cluster has so many before it forms.
     if (groupId === META_GROUP && membership.clusterId === undefined && replica.lastRevision >= 2 ** 32)
       this.#record({ type: 'admin', message: 'this cluster was created by a restore or an unsafe recovery' });
     // The first election is part of forming a cluster, and a single node elects itself at every start.

@@ -71,6 +71,7 @@ function shorten(event: StoredEvent, lengthMax: number): StoredEvent {
   return { ...event, message: cut(message), detail: detail && cut(detail), user: user && cut(user) };
 }
 
+/** A line is one letter that selects the ring (`a` is the first), followed by the event as JSON. */
 function encodeLine(event: StoredEvent, ring: number): string {
   let json = JSON.stringify(event);
   for (let length = TEXT_LENGTH_MAX / 2; length > 0 && Buffer.byteLength(json) > EVENT_BYTES_MAX; length >>= 1)

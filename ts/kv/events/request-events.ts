@@ -1,5 +1,5 @@
 // Records the events that request frames cause. This happens on the node that receives a request from its client,
-// because only that node knows the user.
+// because only that node knows the user. The same pass over a write rejects the commands that only nodes may send.
 import { EraftError } from '../../base/errors.js';
 import type { KeyRange } from '../../base/key-range.js';
 import { COMMAND, decodeTopLevelCommands, hasCommandKind, KIND_SPECS } from '../../proto/command-batch.js';
@@ -69,6 +69,7 @@ export class RequestEvents {
   }
 }
 
+/** @throws EraftError ERAFT_BAD_REQUEST if the batch has a command that only nodes may send. */
 function deletionsIn(body: Uint8Array): Deletions {
   const copy = (bound: Uint8Array): Uint8Array => new Uint8Array(bound.subarray(0, BOUND_BYTES_MAX));
   const deletions = new Map<number, KeyRange>();

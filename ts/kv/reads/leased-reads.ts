@@ -19,8 +19,8 @@ interface WaitingRead {
 }
 
 /**
- * Decides which linearizable reads a replica's read lease covers (docs/internals/read-leases.md), and holds those that
- * wait until a committed write of their keys is applied. A read waits at most once, so writes cannot starve it.
+ * Decides which linearizable reads a replica's read lease covers, and holds those that wait until a committed write of
+ * their keys is applied. A read waits at most once, so writes cannot starve it.
  */
 export class LeasedReads {
   readonly #replica: ReplicaHandle;

@@ -163,7 +163,7 @@ export class ReadExecutor {
     const hasUnparked = this.#unparkedRounds.length > 0;
     if (hasUnparked) this.#unparkedRounds = this.#serveRounds(this.#unparkedRounds, 'unparked');
     if (this.#scansBySink.size > 0) this.#serveScans();
-    // At `ASYNC_READS_MAX` these request no turn, because the next read that completes requests one.
+    // At `ASYNC_READS_MAX`, waiting reads request no turn, because the next read that completes requests one.
     const needsThreads = hasUnparked || this.#deferredReads.length > 0 || this.#deferredRounds.length > 0;
     if (this.#readyRounds.length > 0 || (needsThreads && this.#asyncReads.length < ASYNC_READS_MAX))
       this.#deps.turns.requestDataTurn();
@@ -247,7 +247,7 @@ export class ReadExecutor {
     } else if (pending.checkReadResult?.(frame) !== 'withhold') pending.reply(frame);
   }
 
-  /** A malformed read, unlike a damaged file, is not routed around. */
+  /** Reports the replica's damage. If the replica is intact, the read itself was malformed, and its error is kept. */
   #damageError({ group }: PendingRequest, error: EraftError): EraftError {
     const { damage } = this.#deps.cluster.find(group) ?? this.#deps.cluster.metaReplica;
     return damage.isIntact ? error : damage.readError();

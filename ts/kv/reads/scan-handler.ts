@@ -75,8 +75,9 @@ export class ScanHandler {
   }
 
   /**
-   * A node that joins receives its configuration before the log that leads to it. An initial member that starts late has
-   * no directory id in the earlier configurations.
+   * Returns true until the replica's log has reached the configuration that admitted this node. A node that joins
+   * receives its configuration before the log that leads to it. An initial member that starts late has no
+   * directory id in the earlier configurations.
    */
   #lacksOwnAdmission({ replica }: LocalShard): boolean {
     const { membership, nodeId } = this.#deps.cluster;

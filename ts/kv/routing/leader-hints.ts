@@ -36,7 +36,7 @@ export class LeaderHints {
     return () => this.#listeners.delete(listener);
   }
 
-  /** Updates the hint, and notifies the listeners. Returns whether there is a new leader. */
+  /** Updates the hint, and notifies the listeners. Returns true if another node has become the leader. */
   update({ target, endpoints, removed }: LeaderNotice): boolean {
     const previous = this.#notice;
     const previousLeader = this.leader;

@@ -89,7 +89,6 @@ class PeerSink implements ResponseSink {
     // The header format is shared with requests. A response has no deadline.
     const head = encodeForward(PEER_FRAME.forwardReply, { requestId: forwardId }, copy);
     if (isLarge && (isWriteReply || READ_RESPONSES.has(frame[0]))) this.#waiting.push({ head, copy });
-    // The last argument is a callback for when the frame has left the send queue.
     else network.send(this.node, head, [copy], isLarge ? this.#deps.onCapacity : undefined);
     this.#sendWaiting();
     turns.requestNetworkFlush();

@@ -53,7 +53,7 @@ interface RouterDeps extends NodeDeps<'cluster' | 'clock' | 'counters'> {
   readonly leaders: LeaderTracker;
   readonly forwarder: Forwarder;
   readonly tryPlainRequest: PlainRequestHandler;
-  /** Sees each other request that no peer has forwarded, once, before it is routed. */
+  /** Sees each request once, before it is routed, unless it is plain or a peer has forwarded it. */
   readonly onRequest: FrameHandler;
   /** Receives the `cancelWatch` frames of this node's listeners, which also cancel writes that wait for a leader. */
   readonly onCancel: (requester: Requester, requestId: number) => void;
@@ -205,7 +205,7 @@ export class Router implements Rejector {
     return this.#deps.leaders.notLeaderError(group);
   }
 
-  /** Routes a request again after it has waited for a lock. */
+  /** Routes a request again after it has waited, for example for a lock or for an entry to be applied. */
   reroute(frame: Uint8Array, pending: PendingRequest): void {
     pending.timeoutReason = null;
     pending.releaseCharge();

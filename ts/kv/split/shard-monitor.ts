@@ -163,6 +163,7 @@ export class ShardSplitMonitor {
   }
 }
 
+/** Returns the cluster's split limits, with the size limit adapted to its shards and nodes (see `sizeSplitLimit`). */
 function currentLimits(cluster: ClusterView, group: number): SplitLimits {
   const { membership, shardMap, links } = cluster;
   const { conf, ids } = membership;

@@ -11,7 +11,11 @@ export interface SplitRule {
   readonly subject: string;
   /** Returns false if `key` has no indivisible prefix, whatever its shard contains. */
   mayApplyTo(key: string): boolean;
-  /** Returns the shortest one of `key`. It must not end with the byte 0xff. @throws EraftError if a read fails. */
+  /**
+   * Returns the shortest indivisible prefix of `key`, if any. It must not end with the byte 0xff.
+   *
+   * @throws EraftError if a read fails.
+   */
   findIndivisiblePrefix(client: InternalClient, shard: ShardRange, key: string): Promise<string | undefined>;
 }
 

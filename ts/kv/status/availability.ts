@@ -58,6 +58,7 @@ export function countImpairedShards(
     const failures = nodes.filter((node) => faultIn(shard, faultOf(node)) !== undefined).length;
     if (leader === undefined || !links.canReach(leader) || failures > toleratedFailures(shard))
       counts.shardsUnavailable += 1;
+    // A shard that tolerates no failure lacks replicas only if the cluster is large enough to tolerate one.
     const hasTooFewVoters = toleratedFailures(shard) === 0 && toleratedFailures(meta) > 0;
     if (failures > 0 || hasTooFewVoters || verdict?.diverged.length) counts.shardsUnderReplicated += 1;
   }
@@ -113,6 +114,7 @@ function obstaclesToStop(
   };
   const candidates = group.nodes.filter((node) => node !== id).map((node) => ({ node, obstacles: obstaclesFor(node) }));
   const able = candidates.filter(({ node, obstacles }) => !obstacles.has(node));
+  // Stopping node `id` is one more failure.
   if (able.some(({ obstacles }) => obstacles.size + 1 <= toleratedFailures(group))) return undefined;
   return (able[0] ?? candidates[0])?.obstacles ?? new Map();
 }

@@ -73,7 +73,6 @@ export class StatusCollector {
 
   localStatus(): FullNodeStatus {
     const { cluster, stateMachine } = this.#deps;
-    // The storage engine of a stopped node can no longer be queried.
     const { nodeId, statusNote, isStopped, replicationFault, damage } = cluster;
     const replica = cluster.metaReplica;
     const { logBytes, storeBytes } = cluster.progress;
@@ -90,6 +89,7 @@ export class StatusCollector {
       appliedIndex: replica.appliedIndex,
       lastIndex: replica.lastIndex,
       firstIndex: replica.status().firstIndex,
+      // The storage engine of a stopped node can no longer be queried.
       revision: isStopped ? 0 : stateMachine.revision(META_GROUP),
       logBytes,
       storeBytes,

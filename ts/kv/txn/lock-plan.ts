@@ -22,6 +22,7 @@ export function planRangeLocks(
   ranges: readonly CountedRange[],
   shardStarts: readonly string[],
 ): LockPlan {
+  // The distinct keys at which a gap may begin or end. The filter also drops '', which stands for an unbounded side.
   const bounds = [
     ...shardStarts,
     ...ranges.flatMap(({ first, end }) => [first, end]),

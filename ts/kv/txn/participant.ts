@@ -35,9 +35,9 @@ export class Participant implements ResponseInterceptor {
   readonly #pendingPrepares = new Map<PendingRequest, LockRequest>();
   /** The granted locks by name. */
   readonly #grantedLocks = new Map<string, GrantedLock>();
-  /** The most recent prepare step, while it waits to be put into the next log entry. Null once it is in the log. */
+  /** The latest prepare or fetch step, while it waits to be put into the next log entry. Null once it is in the log. */
   #unproposedPrepare: PendingRequest | null = null;
-  /** An index at or after the log entry of the most recent prepare step. */
+  /** An index at or after the log entry of the latest prepare or fetch step. */
   #lastPrepareIndex = 0;
 
   constructor(deps: ParticipantDeps) {
@@ -52,7 +52,7 @@ export class Participant implements ResponseInterceptor {
     return this.#unproposedPrepare === null && this.#deps.replica.appliedIndex >= this.#lastPrepareIndex;
   }
 
-  /** Handles a prepare step. */
+  /** Queues a prepare step for its keys, and proposes it once they are granted. Its priority stays out of the log. */
   prepare(pending: PendingRequest, { key, value, operands }: DecodedCommand<typeof COMMAND.requestPrepare>): void {
     const priority = toLatin1(value.subarray(0, LOCK_PRIORITY_BYTES));
     const keys = value.subarray(LOCK_PRIORITY_BYTES);
@@ -105,7 +105,7 @@ export class Participant implements ResponseInterceptor {
     else if (this.#deps.writes.propose(frame, pending)) this.#unproposedPrepare = pending;
   }
 
-  /** Handles a resolve step, which applies one chunk of a transaction's writes. Later revisions exceed theirs. */
+  /** Handles a resolve step, which applies one chunk of a transaction's writes. */
   resolve(
     frame: Uint8Array,
     pending: PendingRequest,
@@ -114,6 +114,7 @@ export class Participant implements ResponseInterceptor {
     const { name, isLast } = decodeWriteSetChunk(value);
     if (isLast) this.#awaitedSteps.set(pending, { type: 'lastResolve', name });
     pending.interceptWith(this);
+    // The writes carry the coordinator's revisions, which the later writes of this shard must exceed.
     if (operands.highestRevision !== undefined) this.#deps.replica.raiseRevision(operands.highestRevision);
     if (!this.#deps.writes.propose(frame, pending) || !isLast) return;
     // If this step fails after all, the state machine still has the lock, and rejects the requests that follow.
