@@ -6,8 +6,8 @@ import { type Build, type BuildInfo, checkBuildSupportsLevel, toBuildInfo } from
 import { randomId } from '../multiraft/membership/admission.js';
 import { confStateOf, decodeGroupConf, type GroupConf } from '../proto/group-conf.js';
 import type { JoinRequest } from '../proto/members.js';
-import type { NodeId } from '../transport/address.js';
 import type { GroupRecovery, Storage, StorageOptions } from '../storage/index.js';
+import type { NodeId } from '../transport/address.js';
 import { CLUSTER_KIND_NAMES, clusterKindOf } from './bootstrap-id.js';
 
 /** The cluster's response to a join request. */

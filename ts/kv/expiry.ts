@@ -51,8 +51,8 @@ interface KeyExpiryDeps extends NodeDeps<'tags' | 'stateMachine' | 'clock' | 'co
  * then finds those keys on a read thread and deletes them, one entry at a time. After a full batch, the next search
  * continues with other keys. After any other, it may start over, so it waits until the deletions are applied.
  *
- * The keys are already invisible, so a long pass yields to clients: it uses small batches, with pauses. It still deletes
- * as many keys as clients write meanwhile, so that expired keys cannot accumulate.
+ * The keys are already invisible, so a long pass yields to clients: it uses small batches, with pauses. It still
+ * deletes as many keys as clients write meanwhile, so that expired keys cannot accumulate.
  */
 export class KeyExpiry {
   readonly #deps: KeyExpiryDeps;

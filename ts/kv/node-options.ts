@@ -257,7 +257,8 @@ export function resolveSettings(options: CoreNodeOptions, tls?: TlsContext): Nod
   // The largest entry and the largest response must not fill the queue, which would then drop heartbeats.
   const queueBytesMax = Math.max(limits.peerQueueBytesMax, 3 * LIMITS.entryBytesMax);
   const network = (nodeId: NodeId): Network =>
-    options.environment?.network?.(nodeId) ?? createNetwork({ id: nodeId, listen, peers, clock, random, logger, keepAlive, tls, queueBytesMax });
+    options.environment?.network?.(nodeId) ??
+    createNetwork({ id: nodeId, listen, peers, clock, random, logger, keepAlive, tls, queueBytesMax });
   const bootstrapId = computeBootstrapId(
     options.clusterName ?? 'eraft',
     hasNoPeers ? [id] : [...peers.keys()],

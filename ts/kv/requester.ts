@@ -41,7 +41,9 @@ export function sinkOf(requester: Requester): ResponseSink {
   return requester.sink ?? requester;
 }
 
-/** Identifies who holds a shared resource: a user that has a fair share, over all its connections, or else a requester. */
+/**
+ * Identifies who holds a shared resource: a user that has a fair share, over all its connections, or else a requester.
+ */
 export function holderOf(requester: Requester): object {
   return requester.caller?.fairShare ?? requester;
 }

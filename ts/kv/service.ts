@@ -41,10 +41,10 @@ import { FRAME, frameBody, META_GROUP, readRequestId } from '../proto/frame.js';
 import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
 import type { StopSafety } from '../proto/replication.js';
 import { encodeShardMap, type ShardMap } from '../proto/shard-map.js';
-import type { NodeId } from '../transport/address.js';
 import type { Storage } from '../storage/index.js';
 import { clientCertsOf } from '../tls/status.js';
 import type { TlsContext } from '../tls/tls.js';
+import type { NodeId } from '../transport/address.js';
 import type { JoinConnection } from '../transport/network.js';
 import { Autopilot } from './admin/autopilot.js';
 import { CompactionHandler } from './admin/compaction-handler.js';
@@ -214,7 +214,17 @@ export class KvService implements MultiRaftService {
     const onCancel = (requester: Requester, requestId: number): void => this.#dispatcher.recall(requester, requestId);
     const tryPlainRequest: PlainRequestHandler = (frame, header, from, deadline, mustNotForward) =>
       this.#localShards.tryPlainRequest(frame, header, from, deadline, mustNotForward);
-    const router = new Router({ cluster, clock, counters, leaders, forwarder, onRequest, onCancel, fail, tryPlainRequest });
+    const router = new Router({
+      cluster,
+      clock,
+      counters,
+      leaders,
+      forwarder,
+      onRequest,
+      onCancel,
+      fail,
+      tryPlainRequest,
+    });
     const client = new InternalClient(router);
     const { leaderWaits: leaderWaitPool, parkedReads: parkedPool } = pools;
     const dispatcher = new LeaderDispatcher({ cluster, turns, network, router, forwarder, leaders, leaderWaitPool });

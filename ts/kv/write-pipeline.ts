@@ -353,9 +353,9 @@ export class LeaderWritePipeline {
         }
         entryMicros += results.batchMicros;
         if (results.batchMicros > slowestMicros) {
-slowestMicros = results.batchMicros;
-slowest = waiter;
-}
+          slowestMicros = results.batchMicros;
+          slowest = waiter;
+        }
         const start = results.batchStart - FRAME_HEADER_BYTES;
         writeFrameHeader(buffer, start, FRAME.writeReply, waiter.group, waiter.requestId, /* deadlineMs */ 0);
         this.#reply(waiter, buffer.subarray(start, results.batchEnd));

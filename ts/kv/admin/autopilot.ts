@@ -94,7 +94,10 @@ export class Autopilot {
     // from the start of this process.
     const isAbandoned = member?.isJoining === true && isLost && observedMs >= limits.replaceAfterMs;
     return {
-      id, machine, zone, isVoter,
+      id,
+      machine,
+      zone,
+      isVoter,
       isHealthy: this.#isFit(id) && (isVoter || isStable),
       remainsInCluster: !isLost && mayVote(labels),
       isAbandoned: isAbandoned && !this.#placement.hostsShards(id),

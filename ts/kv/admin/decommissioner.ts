@@ -23,8 +23,8 @@ interface DecommissionerDeps extends NodeDeps<'cluster' | 'metaReplica' | 'netwo
 }
 
 // SAFETY: a removal outlasts its request, its leader, and the conditions under which it was accepted.
-// Claim:   an accepted removal ends only when the node is removed or the operator cancels. It removes no node that has a
-//          replica of a shard, and unless it is forced, none of its steps reduces fault tolerance.
+// Claim:   an accepted removal ends only when the node is removed or the operator cancels. It removes no node that has
+//          a replica of a shard, and unless it is forced, none of its steps reduces fault tolerance.
 // Why:     the request is stored in the meta group's configuration, from which every leader derives the next step. The
 //          shards are checked again before each plan (`pauseUnsafeDrains`), and the voters before the last step.
 // Assumes: a node gets the stored request with every configuration: from the log, from a snapshot, and when it joins.

@@ -10,8 +10,8 @@ import {
   type MembersReply,
   type NodeInfo,
 } from '../../proto/members.js';
-import type { NodeId } from '../../transport/address.js';
 import type { TlsContext } from '../../tls/tls.js';
+import type { NodeId } from '../../transport/address.js';
 import { CLUSTER_KIND_NAMES, clusterKindOf } from '../bootstrap-id.js';
 import type { BackupProvider } from '../features.js';
 import type { NodeDeps } from '../node-deps.js';

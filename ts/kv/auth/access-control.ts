@@ -356,8 +356,8 @@ export class Caller {
   }
 
   /**
-   * Like `chargeWork`, for listeners that do not wait for `FairShare.workDelayMs`. Their work would make that delay grow
-   * without bound.
+   * Like `chargeWork`, for listeners that do not wait for `FairShare.workDelayMs`. Their work would make that delay
+   * grow without bound.
    */
   chargeWorkToQuota(work: number): void {
     this.#identity.quota?.charge(Math.floor(work / WORK_PER_REQUEST), /* bytes */ 0);

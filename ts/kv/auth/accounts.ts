@@ -113,7 +113,9 @@ export class Accounts {
     return EraftError.is(identity) || user === '' || user === identity?.name ? identity : undefined;
   };
 
-  /** Like `policy`. A client without a token may have a certificate that this node has not asked for, and is told so. */
+  /**
+   * Like `policy`. A client without a token may have a certificate that this node has not asked for, and is told so.
+   */
   policyWith(acceptsCertificates: () => boolean): AccessPolicy {
     return (protocol, credentials) => {
       const identity = this.policy(protocol, credentials);

@@ -25,7 +25,9 @@ export interface AuditAction {
 
 const LIMITED_LINES_PER_SECOND_MAX = 10;
 
-/** Limits the rate of one kind of audit line. The CLI's limiter exempts audit lines, because most must never be dropped. */
+/**
+ * Limits the rate of one kind of audit line. The CLI's limiter exempts audit lines, because most must never be dropped.
+ */
 class LineLimiter {
   readonly #clock: Clock;
   #currentSecond = 0;

@@ -12,7 +12,14 @@ import { AccessControl, type AccessPolicy, ALLOW_ALL_POLICY, ANONYMOUS_USER } fr
 import { Accounts, type AccountsCopy, ENABLE_CERTIFICATES_ADVICE } from './accounts.js';
 import { AuditLog } from './audit.js';
 import { LOAD_DELAY_MS_MAX, UserRefresher, type UserRefresherDeps } from './user-refresher.js';
-import { applyUserChange, grantsCertificate, mayRevokeAccess, toUser, type UserChangeRequest, type UserTable } from './user-table.js';
+import {
+  applyUserChange,
+  grantsCertificate,
+  mayRevokeAccess,
+  toUser,
+  type UserChangeRequest,
+  type UserTable,
+} from './user-table.js';
 
 export interface UserOptions {
   /** Whether access control is enabled. */

@@ -27,7 +27,8 @@ export interface UserRefresherDeps extends NodeDeps<'cluster' | 'turns' | 'clock
  * Claim:   once a revocation has reported success, no node accepts the revoked access, even after a crash.
  * Why:     success requires every member to confirm that its users file has the table (`waitUntilDurable`), and a
  *          restart loads no table older than that file's. A node that joins later has no such file. It loads no table
- *          from its store until it has applied the configuration that added it, which follows the revocation in the log.
+ *          from its store until it has applied the configuration that added it, which follows the revocation in the
+ *          log.
  * Assumes: the data directory is not replaced by an older copy.
  * Tested:  test/integration/auth/cluster.test.ts, test/unit/scenarios/users.test.ts
  */
@@ -40,7 +41,7 @@ export class UserRefresher {
   #loadedTable = NO_USERS;
   /** The newest table that is in the users file, or is being written to it. */
   #newest: VersionedUserTable | undefined;
-  /** Without the users file, only the leader can supply the first table: the store may lack a confirmed revocation. */
+  /** After such damage, only the leader can supply the first table: the store may lack a confirmed revocation. */
   readonly #wasFileDamaged: boolean;
   #hasComparedWithLeader = false;
   /** A table from a diverged replica, which the leader's has replaced. */
@@ -137,9 +138,9 @@ export class UserRefresher {
     this.#isPollingLocal = true;
     try {
       if (isQuarantined) {
-if (this.#newest !== undefined) await this.loadIfNewer(this.#newest);
-return;
-}
+        if (this.#newest !== undefined) await this.loadIfNewer(this.#newest);
+        return;
+      }
       const revision = await userStore.localRevision();
       const newest = this.#newest;
       await this.loadIfNewer(newest === undefined || revision > newest.revision ? await userStore.readLocal() : newest);

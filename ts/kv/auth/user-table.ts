@@ -88,11 +88,7 @@ export function decodeUserTable(json: Uint8Array): UserTable | undefined {
  * @param now - The bounds of the Unix time. They are far apart if the nodes' clocks disagree.
  * @throws EraftError ERAFT_BAD_REQUEST
  */
-export function applyUserChange(
-  table: UserTable,
-  request: UserChangeRequest,
-  now: TimeBounds,
-): UserTable {
+export function applyUserChange(table: UserTable, request: UserChangeRequest, now: TimeBounds): UserTable {
   const others = table.users.filter(({ name }) => name !== request.name);
   const users = others.concat(applyChangeToUser(table, request, now) ?? []).sort((a, b) => (a.name < b.name ? -1 : 1));
   if (Buffer.byteLength(JSON.stringify(users)) > USERS_BYTES_MAX)

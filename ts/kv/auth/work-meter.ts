@@ -35,7 +35,9 @@ export class WorkMeter {
     this.#caller = caller;
   }
 
-  /** Returns ERAFT_OVERLOADED for an authorized frame with Redis requests, while its user is ahead of the fair share. */
+  /**
+   * Returns ERAFT_OVERLOADED for an authorized frame with Redis requests, while its user is ahead of the fair share.
+   */
   checkFairShare(frame: Uint8Array): EraftError | undefined {
     if (frame[0] !== FRAME.write || !this.#caller.fairShare?.workDelayMs) return undefined;
     if (!hasCommandKind(frameBody(frame), REDIS_KINDS)) return undefined;

@@ -2,7 +2,6 @@
 // take no part in the snapshot protocol itself, so a slow client cannot block writes.
 
 import type { Clock } from '../../base/clock.js';
-import { NEVER_WAIT } from '../reads/revision-waits.js';
 import { EraftError } from '../../base/errors.js';
 import { leavesEnoughFree } from '../../base/pool.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
@@ -17,6 +16,7 @@ import { decodeReadSummary } from '../../proto/read-batch.js';
 import { decodeScanRequest } from '../../proto/scan-frames.js';
 import { malformed } from '../../proto/table-reader.js';
 import { asEraftError, type PendingRequest } from '../pending-request.js';
+import { NEVER_WAIT } from '../reads/revision-waits.js';
 import { holderOf, type Requester } from '../requester.js';
 import type { Forwarder } from '../routing/forwarder.js';
 import { PeerRequester } from '../routing/peer-requesters.js';
@@ -169,7 +169,8 @@ export class CrossShardSnapshotHandler {
     // The storage engine finds the data by snapshot id and key, and ignores the group. So queue the read on the meta
     // group, which every node has.
     const reads = this.#deps.shards.get(META_GROUP)?.reads;
-    if (readSummary === null) reads?.addScan(body, /* linearizable */ false, NEVER_WAIT, pending, /* onSnapshotMissing */ null);
+    if (readSummary === null)
+      reads?.addScan(body, /* linearizable */ false, NEVER_WAIT, pending, /* onSnapshotMissing */ null);
     else reads?.addRead(body, { ...readSummary, minRevision: NEVER_WAIT }, pending);
     return true;
   }

@@ -21,7 +21,9 @@ import {
   transition,
 } from './participant-state.js';
 
-/** A snapshot that is not validated this long after its pin step is dropped, because its coordinator may have failed. */
+/**
+ * A snapshot that is not validated this long after its pin step is dropped, because its coordinator may have failed.
+ */
 export const BARRIER_TIMEOUT_MS = 1_500;
 const OVERLOAD_RETRY_MS = 10;
 /** Pinned read snapshots are dropped if their coordinator does not renew them for this long. */
@@ -183,7 +185,9 @@ export class SnapshotParticipant {
         for (const { resume } of snapshot.pausedGroups) resume();
         break;
       case 'confirmLeadership':
-        return Promise.all(snapshot.pausedGroups.splice(0).map((paused) => this.#confirmLeadership(paused))).then(() => []);
+        return Promise.all(snapshot.pausedGroups.splice(0).map((paused) => this.#confirmLeadership(paused))).then(
+          () => [],
+        );
       case 'renew':
         snapshot.renewedAt = this.#deps.clock.now();
         break;

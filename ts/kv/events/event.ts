@@ -28,7 +28,9 @@ export function flushEvent(isConfirmed: boolean): NewEvent {
 
 const SETTING_ACTIONS = /^(nodes\.(voters|readLease|costBudgets)|shards\.(limits|replicas)|backup\..*)$/;
 
-/** Returns the event for an entry of the audit log, unless the action failed or does not concern the cluster's state. */
+/**
+ * Returns the event for an entry of the audit log, unless the action failed or does not concern the cluster's state.
+ */
 export function auditEvent(action: string, details: object | undefined, outcome: string): NewEvent | undefined {
   // Flushes are recorded where they are executed, because a script or transaction can also contain one.
   if (action.startsWith('redis.') || ['shards.check', 'shards.raiseRevision'].includes(action)) return undefined;

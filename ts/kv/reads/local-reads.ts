@@ -22,8 +22,8 @@ export function checkLocalReadsAllowed(cluster: ClusterView): EraftError | null 
  * SAFETY: a synchronous read bypasses the read queue.
  * Claim:   it returns neither data that a consistency check has rejected, nor a key that expired while its only
  *          voter was down.
- * Why:     a quarantined replica is refused. So is a sole voter that has not added its downtime yet, even while no key has
- *          a TTL: replaying the log can create one, and another thread would see it before this one does.
+ * Why:     a quarantined replica is refused. So is a sole voter that has not added its downtime yet, even while no key
+ *          has a TTL: replaying the log can create one, and another thread would see it before this one does.
  * Tested:  test/integration/embed/worker.test.ts, test/sim/scenarios/downtime.test.ts
  */
 export function isReadableSynchronously(replica: ReplicaHandle): boolean {

@@ -1,6 +1,6 @@
-import { KiB, MiB } from '../../base/limits.js';
 import { EraftError } from '../../base/errors.js';
 import { invariant } from '../../base/invariant.js';
+import { KiB, MiB } from '../../base/limits.js';
 import type { Pool } from '../../base/pool.js';
 import { SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
 import { FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../../proto/frame.js';
@@ -12,7 +12,14 @@ import type { PendingRequest } from '../pending-request.js';
 import { type Requester, type ResponseSink, sinkOf } from '../requester.js';
 import { checkLocalReadsAllowed, currentLogTime, isReadableSynchronously } from './local-reads.js';
 import { canAccept, type ParkedPointRead, type ParkedRead, ParkedReads } from './parked.js';
-import { CALL_READS_MAX, OUTPUT_START, PlainReadExecutor, paddedReadBytes, READ_BYTES_PER_MS, TURN_BYTES } from './plain-reads.js';
+import {
+  CALL_READS_MAX,
+  OUTPUT_START,
+  PlainReadExecutor,
+  paddedReadBytes,
+  READ_BYTES_PER_MS,
+  TURN_BYTES,
+} from './plain-reads.js';
 import { type PendingScan, type QueuedPlainRead, ReadRound } from './read-round.js';
 
 const OUTPUT_BUFFER_BYTES = 256 * KiB;
@@ -382,9 +389,7 @@ export class ReadExecutor {
     const defersMisses = origin === 'new' && (this.#deferredReads.length > 0 || !this.#hasAsyncCapacity(isUnparked));
     const { groupId: group } = round.replica;
     const { bytes } = round.slab;
-    const buffer = this.#isRunSmallOnly
-      ? this.#output.subarray(0, OUTPUT_START + SMALL_RESPONSE_BYTES)
-      : this.#output;
+    const buffer = this.#isRunSmallOnly ? this.#output.subarray(0, OUTPUT_START + SMALL_RESPONSE_BYTES) : this.#output;
     const startedAt = clock.now();
     let result = stateMachine.read(group, bytes, round.nextOffset, end, buffer, OUTPUT_START, defersMisses);
     while (result.kind === 'tooSmall' && !this.#isRunSmallOnly) {

@@ -1,6 +1,6 @@
-import { KiB } from '../../base/limits.js';
 import { EraftError } from '../../base/errors.js';
 import { invariant } from '../../base/invariant.js';
+import { KiB } from '../../base/limits.js';
 import { NumberMap } from '../../base/number-map.js';
 import type { Pool } from '../../base/pool.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';

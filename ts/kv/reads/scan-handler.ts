@@ -1,4 +1,3 @@
-import { NEVER_WAIT } from './revision-waits.js';
 import { EraftError } from '../../base/errors.js';
 import { decodeCloseReadSnapshot, encodeCloseReadSnapshot } from '../../proto/connection-frames.js';
 import { encodeFrame, FRAME, frameBody } from '../../proto/frame.js';
@@ -13,6 +12,7 @@ import type { Forwarder } from '../routing/forwarder.js';
 import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
 import type { LocalShard } from '../shard.js';
 import { ReadSnapshotTracker } from './read-snapshots.js';
+import { NEVER_WAIT } from './revision-waits.js';
 
 const EMPTY_BYTES = new Uint8Array(0);
 

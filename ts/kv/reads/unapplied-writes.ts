@@ -1,7 +1,7 @@
-import { KiB, MiB } from '../../base/limits.js';
 import { toLatin1 } from '../../base/bytes.js';
 import { contains, type KeyRange } from '../../base/key-range.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
+import { KiB, MiB } from '../../base/limits.js';
 import { batchesOfRecord } from '../../multiraft/log/proposals.js';
 import { type DecodedCommand, decodeCommands, KIND_SPECS } from '../../proto/command-batch.js';
 import { type LogStore, type Lookup, RECORD_INFO, RECORD_INFO_LENGTH, RECORD_KINDS } from '../../storage/index.js';
@@ -54,7 +54,9 @@ export class UnappliedWrites {
     return this.#keys.has(key) || this.#ranges.some((range) => contains(range, key));
   }
 
-  /** Adds as many of the entries up to index `to` as one read of the log returns. Returns false if any key may change. */
+  /**
+   * Adds as many of the entries up to index `to` as one read of the log returns. Returns false if any key may change.
+   */
   #addRecords(to: number): boolean {
     const records = this.#readRecords(to);
     if (records === undefined) return false;

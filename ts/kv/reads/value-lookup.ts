@@ -53,7 +53,9 @@ export class ValueLookup {
     return true;
   }
 
-  /** Returns a key with one character per byte, as the shard map stores its boundaries, or undefined if it is invalid. */
+  /**
+   * Returns a key with one character per byte, as the shard map stores its boundaries, or undefined if it is invalid.
+   */
   toLatin1(key: Bytes): string | undefined {
     return this.#setKey(key) ? this.#keyBuffer.toString('latin1', 0, this.#key.length) : undefined;
   }

@@ -185,7 +185,9 @@ export class LeaderDispatcher {
     return route.transferee === 0 && (route.leader !== 0 || this.isCutOffFromLeader(route));
   }
 
-  /** Returns the leader's node. If the shard map names no reachable leader, any connected node with a replica will do. */
+  /**
+   * Returns the leader's node. If the shard map names no reachable leader, any connected node with a replica will do.
+   */
   #targetOf(route: Route): number | undefined {
     if (typeof route !== 'number') return route.leader === 0 ? undefined : nodeOf(route.leader);
     const { cluster, network } = this.#deps;

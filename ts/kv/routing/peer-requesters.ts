@@ -15,7 +15,9 @@ import type { Requester, ResponseSink } from '../requester.js';
  * peer's send queue.
  */
 const UNSENT_BYTES_MAX = 4 * MiB;
-/** Writes do not wait for `sendCapacity`, so this limits how many of their responses wait for room in the send queue. */
+/**
+ * Writes do not wait for `sendCapacity`, so this limits how many of their responses wait for room in the send queue.
+ */
 const WAITING_BYTES_MAX = 64 * MiB;
 /** The responses to the requests that wait for `sendCapacity`. */
 const READ_RESPONSES: ReadonlySet<number | undefined> = new Set([FRAME.readReply, FRAME.scanPage, FRAME.changes]);
@@ -53,8 +55,8 @@ class PeerSink implements ResponseSink {
   readonly node: number;
   readonly #deps: PeerRequestersDeps;
   /**
-   * Reads that started together can finish with more than the send queue holds, which would drop them and Raft messages.
-   * Their responses wait here. No further large read starts meanwhile, so `ReadExecutor` bounds their number.
+   * Reads that started together can finish with more than the send queue holds, which would drop them and Raft
+   * messages. Their responses wait here. No further large read starts meanwhile, so `ReadExecutor` bounds their number.
    */
   readonly #waiting: { readonly head: Uint8Array; readonly copy: Uint8Array }[] = [];
   /** The size of the large responses in the send queue. */

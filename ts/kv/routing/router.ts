@@ -41,7 +41,13 @@ export type PlainRequestHandler = (
 
 /** The frame kinds that concern the whole cluster, whatever group their header names. */
 const CLUSTER_FRAME_KINDS: ReadonlySet<number> = new Set([
-  FRAME.hello, FRAME.status, FRAME.members, FRAME.shards, FRAME.placement, FRAME.compact, FRAME.users,
+  FRAME.hello,
+  FRAME.status,
+  FRAME.members,
+  FRAME.shards,
+  FRAME.placement,
+  FRAME.compact,
+  FRAME.users,
 ]);
 
 /** A frame that is shorter than this has no complete request id. */

@@ -65,7 +65,9 @@ export class LoadSplitCheck {
   }
 }
 
-/** Returns a key near the median outside indivisible prefixes, or undefined if one key or prefix dominates the sample. */
+/**
+ * Returns a key near the median outside indivisible prefixes, or undefined if one key or prefix dominates the sample.
+ */
 async function chooseSplitKey(sample: readonly KeySpan[], prefixOf: PrefixLookup): Promise<string | undefined> {
   let keys = sample.flatMap(({ minKey, maxKey }) => [minKey, maxKey]).sort();
   for (;;) {

@@ -1,6 +1,6 @@
 import { fromLatin1, toLatin1 } from '../../base/bytes.js';
-import { prefixRange } from '../../base/key-range.js';
 import { type Clock, sleep } from '../../base/clock.js';
+import { prefixRange } from '../../base/key-range.js';
 import { MiB } from '../../base/limits.js';
 import { type MeasureSpanDeps, measureSpan } from '../measure-span.js';
 import { hashTagPrefix, haveSameHashTag } from './hash-tag.js';

@@ -135,7 +135,10 @@ export class ShardSplitMonitor {
   /** Requests the split if `decision` has a key, and updates `#blockedSplits`. Undefined means that no split is due. */
   async #applyDecision(exceededLimit: ExceededLimit, decision: SplitDecision | undefined): Promise<void> {
     if (!this.isValid) return;
-    const reason = decision !== undefined && 'key' in decision ? await this.#requestSplit(exceededLimit, decision.key) : decision?.reason;
+    const reason =
+      decision !== undefined && 'key' in decision
+        ? await this.#requestSplit(exceededLimit, decision.key)
+        : decision?.reason;
     if (reason === undefined) this.#blockedSplits.delete(exceededLimit.by);
     else this.#blockedSplits.set(exceededLimit.by, { shard: this.#shard.replica.groupId, ...exceededLimit, reason });
   }

@@ -31,9 +31,14 @@ export function listShards(shardMap: ShardMapView): {
     const { nodes, learners, leader, bytes: shardBytes, origin = null } = descriptor;
     const end = shards[i + 1]?.start;
     listed.push({
-      id: group, start: toJsonBytes(start), end: end === undefined ? null : toJsonBytes(end),
+      id: group,
+      start: toJsonBytes(start),
+      end: end === undefined ? null : toJsonBytes(end),
       nodes: [...nodes].sort((a, b) => a - b),
-      learners, leader: leader ?? null, bytes: shardBytes, origin,
+      learners,
+      leader: leader ?? null,
+      bytes: shardBytes,
+      origin,
     });
   }
   return { shards: listed, shardCount: shards.length };

@@ -86,7 +86,9 @@ export class ShardUsageMonitor {
     });
   }
 
-  /** Returns the count of the shard's current range, or undefined unless it holds client keys and this node leads it. */
+  /**
+   * Returns the count of the shard's current range, or undefined unless it holds client keys and this node leads it.
+   */
   #ensureCount(shard: LocalShard): KeyCount | undefined {
     const { groupId, isEstablishedLeader, isStopped } = shard.replica;
     const range = this.#deps.cluster.shardMap.find(groupId);

@@ -1,4 +1,3 @@
-import type { RemovalProgress } from '../admin/placement-handler.js';
 import { EraftError } from '../../base/errors.js';
 import { highestLevel } from '../../base/feature-level.js';
 import { decodeStatusReply, encodeStatusReply } from '../../proto/connection-frames.js';
@@ -10,6 +9,7 @@ import { effectiveSplitLimits } from '../../proto/splitting.js';
 import { mergeTlsStatus } from '../../tls/status.js';
 import type { TlsContext } from '../../tls/tls.js';
 import type { PeerError } from '../../transport/peer-error.js';
+import type { RemovalProgress } from '../admin/placement-handler.js';
 import type { InternalClient } from '../internal-client.js';
 import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';

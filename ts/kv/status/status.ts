@@ -61,7 +61,28 @@ export function unreachableNodeStatus(
   peerAddress: string | undefined,
 ): FullNodeStatus {
   return {
-id, address, peerAddress, reachable: false, role: 'unreachable', directoryId: '', version: '', featureLevelMax: 0,
-term: 0, leader: 0, commitIndex: 0, appliedIndex: 0, lastIndex: 0, firstIndex: 0, revision: 0,
-logBytes: 0, storeBytes: 0, installing: false, diskFull: false, shardReplicas: 0, shardsLed: 0, shardsBehind: 0, peers: [] };
+    id,
+    address,
+    peerAddress,
+    reachable: false,
+    role: 'unreachable',
+    directoryId: '',
+    version: '',
+    featureLevelMax: 0,
+    term: 0,
+    leader: 0,
+    commitIndex: 0,
+    appliedIndex: 0,
+    lastIndex: 0,
+    firstIndex: 0,
+    revision: 0,
+    logBytes: 0,
+    storeBytes: 0,
+    installing: false,
+    diskFull: false,
+    shardReplicas: 0,
+    shardsLed: 0,
+    shardsBehind: 0,
+    peers: [],
+  };
 }

@@ -386,7 +386,9 @@ export class Coordinator implements ResponseInterceptor {
     this.#deps.steps.resolve(lock, abortResolution(lock));
   }
 
-  /** Puts batches back at the front of the queue. Those with keys in `blockingShard` back off, unless its queue moves. */
+  /**
+   * Puts batches back at the front of the queue. Those with keys in `blockingShard` back off, unless its queue moves.
+   */
   #retry(batches: readonly CrossShardBatch[], blockingShard: number, isQueueMoving: boolean): void {
     const { random, steps } = this.#deps;
     const isInBlockingShard = (key: string): boolean => steps.groupOf(key) === blockingShard;

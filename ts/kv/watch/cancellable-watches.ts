@@ -13,8 +13,8 @@ export class CancellableWatches {
     watches.add(id, pending);
     this.#byConnection.set(pending.sink, watches);
     pending.observeResponses(() => {
-if (watches.get(id) === pending) watches.remove(id);
-});
+      if (watches.get(id) === pending) watches.remove(id);
+    });
   }
 
   /** Does nothing if the watch is not waiting, because its response is then on the way. */

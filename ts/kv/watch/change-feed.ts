@@ -1,7 +1,7 @@
-import { ALL_KEYS } from '../../base/key-range.js';
 import type { Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { FanOutPacer } from '../../base/fan-out-pacer.js';
+import { ALL_KEYS } from '../../base/key-range.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import type { Pool } from '../../base/pool.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
@@ -108,8 +108,8 @@ export class ChangeFeed {
       const watcher = this.#watchers.add(request, pending);
       // A watcher that has left its cohort is already being served.
       pending.waitCancellably(() => {
-if (watcher.cohort.members.has(watcher)) this.#endWait(watcher);
-});
+        if (watcher.cohort.members.has(watcher)) this.#endWait(watcher);
+      });
     } else this.#servePage(request, pending);
     this.#renewRetention();
     this.#requestApply();
