@@ -21,12 +21,15 @@ mod tree;
 
 use std::ops::Range;
 
+use tree::{Edit, PageUsage, Pages, Path, Root, Target, TreeWriter};
 pub use tree::{MALFORMED, PAGE_BYTES_MAX};
-use tree::{PageUsage, Pages, Path, Root, Target, TreeWriter};
 
 use crate::arguments::validate_key_value;
 use crate::{Entry, Event, RedisResult, Request, ValueType};
 
+/// The sizes of the two numbers that begin a header, and of the two before each root.
+const USAGE_BYTES: usize = 16;
+const ROOT_PREFIX_BYTES: usize = 6;
 /// A collection with at most this many page numbers frees them at once when it is deleted.
 const PAGES_FREED_AT_ONCE_MAX: u64 = 32;
 /// The cost of returning an item, in addition to its length.
@@ -114,7 +117,7 @@ pub fn root_children(header: &[u8]) -> [Vec<u64>; 2] {
 }
 
 fn parse_header(header: &[u8]) -> Option<([Root; 2], &[u8])> {
-    let mut rest = header.get(16..)?;
+    let mut rest = header.get(USAGE_BYTES..)?;
     let mut next_root = || {
         let item_count = u32::from_le_bytes(*rest.split_off(..4)?.first_chunk()?) as usize;
         let length = u16::from_le_bytes(*rest.split_off(..2)?.first_chunk()?);
@@ -247,6 +250,7 @@ impl<'k> Collection<'k> {
         } else if self.exists {
             request.keys.delete(self.key, event)
         } else {
+            // An empty result from `replacing` still removes the value that it replaces.
             delete_if_exists(request, self.key, Event::Plain).map(drop)
         }
     }
@@ -260,9 +264,9 @@ impl<'k> Collection<'k> {
         let root_bytes = self
             .roots
             .iter()
-            .map(|root| 6 + root.node.len())
+            .map(|root| ROOT_PREFIX_BYTES + root.node.len())
             .sum::<usize>();
-        let mut header = Vec::with_capacity(16 + root_bytes + self.metadata.len());
+        let mut header = Vec::with_capacity(USAGE_BYTES + root_bytes + self.metadata.len());
         header.extend_from_slice(&usage.next_page.to_le_bytes());
         header.extend_from_slice(&usage.bytes.to_le_bytes());
         for root in &self.roots {
@@ -307,7 +311,8 @@ impl<'k> Collection<'k> {
 
     /// Empties both trees, in constant time.
     pub fn clear(&mut self, request: &mut Request<'_>) -> RedisResult<()> {
-        (self.roots, self.has_changed) = (Default::default(), true);
+        self.roots = Default::default();
+        self.has_changed = true;
         free_pages(request, self.key, std::mem::take(&mut self.usage).next_page)
     }
 
@@ -386,8 +391,11 @@ impl<'k> Collection<'k> {
         value: &[u8],
     ) -> RedisResult<()> {
         let (path, offset) = self.search(request, tree, Target::Rank(rank), |_, offset| offset)?;
-        self.writer(request, tree)?
-            .edit_leaf(path, (offset..offset, encode_item(key, value)), 1)
+        self.writer(request, tree)?.edit_leaf(
+            path,
+            Edit::new(offset..offset, encode_item(key, value)),
+            1,
+        )
     }
 
     pub fn set_at(
@@ -399,7 +407,7 @@ impl<'k> Collection<'k> {
     ) -> RedisResult<()> {
         let (path, edit) = self.search(request, tree, Target::Rank(rank), |leaf, offset| {
             let item = node::entries_from(leaf, offset).next()?;
-            Some((item.span, encode_item(item.key, value)))
+            Some(Edit::new(item.span, encode_item(item.key, value)))
         })?;
         self.writer(request, tree)?
             .edit_leaf(path, edit.ok_or(MALFORMED)?, 0)
@@ -415,7 +423,8 @@ impl<'k> Collection<'k> {
         // If the other tree is only a root, all pages belong to this tree.
         let has_all_pages = self.roots[1 - tree as usize].is_leaf();
         if !ranks.is_empty() && ranks.len() == self.len(tree) && has_all_pages {
-            (self.roots[tree as usize], self.has_changed) = (Root::default(), true);
+            self.roots[tree as usize] = Root::default();
+            self.has_changed = true;
             return free_pages(request, self.key, std::mem::take(&mut self.usage).next_page);
         }
         while !ranks.is_empty() {
@@ -429,7 +438,7 @@ impl<'k> Collection<'k> {
                 })?;
             let (span, count) = removed.ok_or(MALFORMED)?;
             self.writer(request, tree)?
-                .edit_leaf(path, (span, Vec::new()), -(count as isize))?;
+                .edit_leaf(path, Edit::removal(span), -(count as isize))?;
             ranks.end -= count;
         }
         Ok(())
@@ -471,7 +480,8 @@ impl<'k> Collection<'k> {
         if removal_cost < REMOVAL_COST_MIN || kept_count * (ITEM_COST + item_bytes) > bytes_max {
             return Ok(None);
         }
-        let (mut items, mut bytes) = ([Vec::new(), Vec::new()], 0);
+        let mut items = [Vec::new(), Vec::new()];
+        let mut bytes = 0;
         for (tree, ranks) in kept {
             self.visit(
                 request,
@@ -531,6 +541,7 @@ impl<'k> Collection<'k> {
         key: &[u8],
     ) -> RedisResult<Option<Vec<u8>>> {
         let value = self.find(request, tree, key)?.1;
+        // `find` has charged for copying the value. This charges for the caller's use of it.
         request.keys.charge(value.as_ref().map_or(0, Vec::len))?;
         Ok(value)
     }
@@ -553,7 +564,7 @@ impl<'k> Collection<'k> {
         if old.as_deref() != Some(value) {
             self.writer(request, tree)?.edit_leaf(
                 path,
-                (span, encode_item(key, value)),
+                Edit::new(span, encode_item(key, value)),
                 count_change,
             )?;
         }
@@ -568,7 +579,7 @@ impl<'k> Collection<'k> {
     ) -> RedisResult<Option<Vec<u8>>> {
         let (path, old) = self.find(request, tree, key)?;
         if old.is_some() {
-            let edit = (path.leaf.entry.clone(), Vec::new());
+            let edit = Edit::removal(path.leaf.entry.clone());
             self.writer(request, tree)?.edit_leaf(path, edit, -1)?;
         }
         Ok(old)

@@ -51,6 +51,7 @@ pub(super) fn entries_from(node: &[u8], mut offset: usize) -> impl Iterator<Item
     std::iter::from_fn(move || {
         let start = offset;
         let (key_length, value_length) = match *node.get(offset..)? {
+            // The common case: each length is a single byte.
             [key_length @ ..0x80, value_length @ ..0x80, ..] => {
                 offset += 2;
                 (key_length.into(), value_length.into())
@@ -72,6 +73,7 @@ pub(super) fn entries_from(node: &[u8], mut offset: usize) -> impl Iterator<Item
 }
 
 pub(super) fn push_entry(node: &mut Vec<u8>, key: &[u8], value: &[u8]) {
+    // A length below 2 MiB takes at most three bytes.
     node.reserve(key.len() + value.len() + 6);
     push_varint(node, key.len() as u64);
     push_varint(node, value.len() as u64);
@@ -115,10 +117,13 @@ pub(super) enum Growth {
 /// Divides a node into nodes of at most `bytes_max`, as far as the sizes of its entries allow.
 /// Returns them with their separators, of which the first is empty.
 pub(super) fn split(node: &[u8], bytes_max: usize, growth: Growth) -> Vec<(&[u8], Vec<u8>)> {
-    let (all, is_leaf) = (entries(node).collect::<Vec<_>>(), height(node) == 0);
+    let all = entries(node).collect::<Vec<_>>();
+    let is_leaf = height(node) == 0;
     // With two children in each part, the height of a tree stays logarithmic.
     let entries_min = if is_leaf { 1 } else { 2 };
-    let (mut parts, mut previous_key) = (Vec::new(), None);
+    let mut parts = Vec::new();
+    let mut previous_key = None;
+    // A stack of the parts that may still be too large, with the leftmost on top.
     let mut pending = vec![(&all[..], growth)];
     while let Some((part @ [first, ..], growth)) = pending.pop() {
         let last = &part[part.len() - 1];
@@ -140,6 +145,7 @@ pub(super) fn split(node: &[u8], bytes_max: usize, growth: Growth) -> Vec<(&[u8]
             Some(previous_key) if is_leaf => shortest_separator(previous_key, first.key),
             Some(_) => first.key,
         };
+        // The first key of an inner node moves up into the parent, as its separator.
         let mut bytes = vec![height(node)];
         push_entry(
             &mut bytes,

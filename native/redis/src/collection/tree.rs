@@ -104,7 +104,20 @@ pub(super) struct Path {
 }
 
 /// A replacement of some bytes of a node.
-type Edit = (Range<usize>, Vec<u8>);
+pub(super) struct Edit {
+    range: Range<usize>,
+    bytes: Vec<u8>,
+}
+
+impl Edit {
+    pub fn new(range: Range<usize>, bytes: Vec<u8>) -> Edit {
+        Edit { range, bytes }
+    }
+
+    pub fn removal(range: Range<usize>) -> Edit {
+        Edit::new(range, Vec::new())
+    }
+}
 
 /// The pages of one collection.
 pub(super) struct Pages<'p> {
@@ -131,7 +144,9 @@ impl Pages<'_> {
         self.keys
             .charge_time(SEARCH_COST + root.node.len() / 2 + key_bytes)?;
         let height = node::height(&root.node);
-        let (mut ancestors, mut page, mut rank) = (Vec::with_capacity(height.into()), None, 0);
+        let mut ancestors = Vec::with_capacity(height.into());
+        let mut page = None;
+        let mut rank = 0;
         for _ in 0..height {
             let node = self.node(root, page)?;
             let child = find_child(node, target, &mut rank).ok_or(MALFORMED)?;
@@ -217,9 +232,10 @@ impl TreeWriter<'_> {
                 Some(parent_edit) => edit = parent_edit,
                 None if count_change == 0 => return Ok(()),
                 None => {
+                    // The parent keeps its children, so its edit only replaces one child's count.
                     let count = parent.count.saturating_add_signed(count_change) as u32;
-                    edit.0 = parent.count_offset..parent.count_offset + COUNT_BYTES;
-                    count.to_le_bytes()[..].clone_into(&mut edit.1);
+                    edit.range = parent.count_offset..parent.count_offset + COUNT_BYTES;
+                    count.to_le_bytes()[..].clone_into(&mut edit.bytes);
                 }
             }
             step = &parent.step;
@@ -241,13 +257,11 @@ impl TreeWriter<'_> {
         growth: Growth,
     ) -> RedisResult<Option<Edit>> {
         let page = step.page.expect("a node with a parent is in a page");
-        let (old_bytes, new_bytes) = (
-            step.node_bytes,
-            step.node_bytes - edit.0.len() + edit.1.len(),
-        );
+        let old_bytes = step.node_bytes;
+        let new_bytes = step.node_bytes - edit.range.len() + edit.bytes.len();
         if new_bytes == HEADER_BYTES {
             self.delete(page, old_bytes)?;
-            return Ok(Some((parent.entry.clone(), Vec::new())));
+            return Ok(Some(Edit::removal(parent.entry.clone())));
         }
         if new_bytes > PAGE_SPLIT_BYTES.max(old_bytes) {
             let old_node = self.read(page)?;
@@ -256,11 +270,12 @@ impl TreeWriter<'_> {
             let separator = entry.ok_or(MALFORMED)?.key.to_vec();
             let node = edited(&old_node, edit)?;
             let entries = self.write_parts(&node, &separator, Some((page, &old_node)), growth)?;
-            return Ok(Some((parent.entry.clone(), entries)));
+            return Ok(Some(Edit::new(parent.entry.clone(), entries)));
         }
         let Pages { keys, key } = &mut self.pages;
-        keys.splice_page(key, page, edit.0.clone(), &edit.1)?;
+        keys.splice_page(key, page, edit.range.clone(), &edit.bytes)?;
         self.count_bytes(old_bytes, new_bytes);
+        // A merge reads the siblings, so it is tried only when the page crosses the threshold.
         match new_bytes < PAGE_MERGE_BYTES && old_bytes >= PAGE_MERGE_BYTES {
             true => self.merge_with_sibling(parent),
             false => Ok(None),
@@ -317,7 +332,7 @@ impl TreeWriter<'_> {
                 self.delete(right_page, right_node.len())?;
                 let mut entry = Vec::new();
                 node::push_child(&mut entry, left.key, &merged, left_page);
-                return Ok(Some((left.span.start..right.span.end, entry)));
+                return Ok(Some(Edit::new(left.span.start..right.span.end, entry)));
             }
         }
         Ok(None)
@@ -379,7 +394,8 @@ impl TreeWriter<'_> {
             if child.first() != Some(&(height - 1)) {
                 return Err(MALFORMED);
             }
-            let (child, page) = (self.copy_children(source, child)?, self.allocate());
+            let child = self.copy_children(source, child)?;
+            let page = self.allocate();
             self.write(page, &child)?;
             node::push_child(&mut copy, entry.key, &child, page);
         }
@@ -424,7 +440,7 @@ fn root_bytes_max(node: &[u8]) -> usize {
     }
 }
 
-fn edited(node: &[u8], (range, bytes): &Edit) -> RedisResult<Vec<u8>> {
+fn edited(node: &[u8], Edit { range, bytes }: &Edit) -> RedisResult<Vec<u8>> {
     let (before, after) = node
         .get(..range.start)
         .zip(node.get(range.end..))
