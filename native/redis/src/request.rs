@@ -19,11 +19,9 @@ pub struct Entry {
     pub value_type: ValueType,
     /// A string, or the header of a collection.
     pub value: Vec<u8>,
-    /// The shard's command counter at the time the value was last written, like etcd's
-    /// `mod_revision`.
+    /// The revision of the command that last wrote the value.
     pub revision: u64,
-    /// The expiry time in TTL time, a clock that the leader advances through the Raft log. `None`
-    /// if the key has no TTL.
+    /// The expiry time in TTL time, or `None` if the key has no TTL.
     pub expires: Option<u64>,
 }
 
@@ -134,7 +132,7 @@ impl Request<'_> {
     /// ```text
     /// | revision u64 | expiry time u64 | absent since revision u64 |    zero if not applicable
     /// ```
-    pub fn watch_token(&mut self, key: &[u8]) -> RedisResult<Option<Vec<u8>>> {
+    pub fn watch_stamp(&mut self, key: &[u8]) -> RedisResult<Option<Vec<u8>>> {
         let entry = self.keys.get(key)?;
         // Expiry times are relative to a shard's own clock. Convert to the clock of the key's
         // shard, so that the stamp is the same even if another shard executes the request, as in a
@@ -147,12 +145,12 @@ impl Request<'_> {
         Ok(fields.map(|fields| fields.map(u64::to_le_bytes).concat()))
     }
 
-    /// Returns the key's WATCH stamp, or null if the key is absent and in another shard.
+    /// Starts to watch a key. Returns its stamp, or null if it is absent and in another shard.
     pub(super) fn watch(&mut self, key: &[u8]) -> RedisResult {
         if self.keys.get(key)?.is_none() {
             self.keys.watch_absent(key)?;
         }
-        self.watch_token(key).map(Reply::bulk_or_null)
+        self.watch_stamp(key).map(Reply::bulk_or_null)
     }
 
     /// Reads a key, and fails with WRONGTYPE if it has another type.

@@ -344,7 +344,7 @@ fn has_watched_key_changed(request: &mut Request<'_>, sub_commands: Commands<'_>
     for Command { key, action, .. } in sub_commands {
         if let Action::Unchanged { version } = action {
             has_changed |= !request
-                .watch_token(key)
+                .watch_stamp(key)
                 .is_ok_and(|token| token.as_deref() == Some(version));
         }
     }
