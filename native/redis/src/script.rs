@@ -44,9 +44,11 @@ pub(super) fn eval(
     if is_read_only && !shebang.is_empty() && !no_writes {
         return command_error("EVAL_RO needs the flag no-writes in the script's shebang line");
     }
+    // A stored script is looked up by its digest, so only its shebang line has been read.
     request
         .keys
         .charge(lua::startup_cost(digest.map_or(source, |_| shebang)))?;
+    // A script starts in RESP2. Its SELECT and `redis.setresp` do not affect the client.
     let client_database = request.database;
     let is_client_resp3 = std::mem::take(&mut request.resp3);
     let mut script = Script {
@@ -93,6 +95,7 @@ pub(super) fn strip_shebang(source: &[u8]) -> RedisResult<(&[u8], bool)> {
             return command_error(format!("Unexpected flag in script shebang: {flag}"));
         }
     }
+    // The code keeps the line break, so that errors report the right line numbers.
     Ok((&source[end..], line.contains("no-writes")))
 }
 
@@ -149,6 +152,7 @@ impl ScriptHost for Script<'_, '_> {
                 return Ok(vec![self.reply_to_lua(reply), has_failed]);
             }
             (b"random", _) => {
+                // A double holds 53 random bits exactly.
                 let bits = mix(self.request.keys.random_seed()) >> 11;
                 return Ok(vec![Value::Number(bits as f64 / (1u64 << 53) as f64)]);
             }

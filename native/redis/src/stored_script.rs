@@ -3,11 +3,10 @@
 
 use sha2::{Digest, Sha256};
 
-use super::Abort;
 use super::lua::{self, CompileHost, ScriptHost};
 use super::run::into_reply;
 use super::script::{eval, strip_shebang};
-use super::{RedisResult, Reply, Request};
+use super::{Abort, RedisResult, Reply, Request};
 
 pub type ScriptDigest = [u8; 32];
 
@@ -55,7 +54,7 @@ impl StoredScript {
         lua::is_cached(&self.digest)
     }
 
-    /// Like `run`, for the arguments `digest numkeys key… arg…`.
+    /// Like `crate::run`, for the arguments `digest numkeys key… arg…`.
     pub fn run(
         &self,
         request: &mut Request<'_>,

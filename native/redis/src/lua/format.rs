@@ -21,7 +21,8 @@ pub(super) fn format(
     args: &[Value<'_>],
 ) -> RedisResult<Vec<u8>> {
     host.charge(template.len())?;
-    let (mut out, mut args) = (Vec::new(), args.iter());
+    let mut out = Vec::new();
+    let mut args = args.iter();
     loop {
         template = match template {
             [] => return Ok(out),
@@ -128,7 +129,8 @@ impl Directive<'_> {
         let mut text = [0u8; NUMBER_BYTES_MAX];
         // SAFETY: the template has one directive, which matches the type of the argument.
         let length = unsafe {
-            let (buffer, template) = (text.as_mut_ptr().cast(), template.as_ptr());
+            let buffer = text.as_mut_ptr().cast();
+            let template = template.as_ptr();
             match is_integer {
                 true => libc::snprintf(buffer, NUMBER_BYTES_MAX, template, integer),
                 false => libc::snprintf(buffer, NUMBER_BYTES_MAX, template, number),

@@ -1,5 +1,4 @@
-//! `cjson.encode` and `cjson.decode` for Lua scripts. The work is charged to the script's cost
-//! budget, the deterministic limit on how much a script may do.
+//! `cjson.encode` and `cjson.decode` for Lua scripts.
 
 use serde_json::Value as Json;
 
@@ -39,7 +38,9 @@ pub(super) fn decode(host: &mut dyn ScriptHost, text: &[u8]) -> RedisResult<Valu
 }
 
 fn is_nested_too_deeply(text: &[u8]) -> bool {
-    let (mut bytes, mut depth, mut is_in_string) = (text.iter(), 0, false);
+    let mut bytes = text.iter();
+    let mut depth = 0;
+    let mut is_in_string = false;
     while let Some(byte) = bytes.next() {
         match (byte, is_in_string) {
             (b'"', _) => is_in_string = !is_in_string,
@@ -71,7 +72,7 @@ fn json_to_lua(json: Json) -> Value<'static> {
 
 /// As in Redis, fields keep the order of their table, and strings may hold any bytes.
 pub(super) fn encode(host: &mut dyn ScriptHost, value: &Value<'_>) -> RedisResult<Vec<u8>> {
-    let mut out = Vec::with_capacity(ELEMENT_COST);
+    let mut out = Vec::with_capacity(128);
     write_value(host, value, &mut out)?;
     Ok(out)
 }

@@ -15,8 +15,7 @@ pub fn sha1(bytes: &[u8]) -> String {
     sha1_smol::Sha1::from(bytes).digest().to_string()
 }
 
-/// Calls the library function `name`. Its work is charged, through `host`, to the script's cost
-/// budget: a deterministic limit on how much the script may do.
+/// Calls the library function `name`, and charges its work to `host`.
 pub fn call_library(
     host: &mut dyn ScriptHost,
     name: &[u8],

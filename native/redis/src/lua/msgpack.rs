@@ -37,6 +37,7 @@ fn pack_value(
             out.as_mut_vec().extend_from_slice(text);
         }
         Value::Table(pairs) if depth < PACK_DEPTH_MAX => {
+            // A table is an array if its keys are exactly 1 to n, and otherwise a map.
             let items: Option<Vec<_>> = array_items(pairs, pairs.len()).into_iter().collect();
             _ = match items {
                 Some(_) => encode::write_array_len(out, pairs.len() as u32),
@@ -53,6 +54,7 @@ fn pack_value(
 }
 
 fn pack_number(number: f64, out: &mut ByteBuf) {
+    // The cast saturates, so 2^63 would pass the first test.
     if number as i64 as f64 == number && number < i64::MAX as f64 {
         _ = encode::write_sint(out, number as i64);
     } else if f64::from(number as f32) == number {

@@ -27,6 +27,8 @@ use crate::assertions::debug_invariant;
 use crate::{BUDGET_EXCEEDED, MEMORY_EXCEEDED, command_error};
 
 const PRELUDE: &[u8] = include_bytes!("prelude.lua");
+/// The first byte of Lua bytecode.
+const BYTECODE_MARK: u8 = 0x1b;
 const COMPILE_ERROR: &str = "Error compiling script (new function)";
 /// Size limit of the cache of compiled scripts. The whole cache is cleared when it is exceeded.
 pub const COMPILED_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -77,7 +79,7 @@ pub fn is_cached(digest: &[u8; 32]) -> bool {
 
 /// Returns a key of the cache that equals no source, because it starts like bytecode.
 fn digest_key(digest: &[u8; 32]) -> [u8; 33] {
-    let mut key = [0x1b; 33];
+    let mut key = [BYTECODE_MARK; 33];
     key[1..].copy_from_slice(digest);
     key
 }
@@ -157,8 +159,8 @@ impl Sandbox {
                 lua_pushcfunction(lua, open_library);
                 lua_call(lua, 0, 0);
             }
-            // Error messages show the prelude's source name as "library".
             let before_prelude = (*callback_state).arena.image();
+            // Error messages show the prelude's source name as "library".
             assert_eq!(compile(lua, PRELUDE, c"=library"), 0);
             // Drop the compiler's garbage, as in `compact`.
             let bytecode =
@@ -189,7 +191,7 @@ impl Sandbox {
         digest: Option<&[u8; 32]>,
         host: &mut dyn ScriptHost,
     ) -> RedisResult<()> {
-        if code.starts_with(b"\x1b") {
+        if code.starts_with(&[BYTECODE_MARK]) {
             // Reject bytecode, because Lua does not verify it.
             return command_error(format!("{COMPILE_ERROR}: a script must be text"));
         }
@@ -211,7 +213,8 @@ impl Sandbox {
             }
             let cost = cost + self.compact(cost, host)?;
             if self.compiled_bytes > COMPILED_BYTES_MAX {
-                (self.compiled, self.compiled_bytes) = (HashMap::new(), 0);
+                self.compiled = HashMap::new();
+                self.compiled_bytes = 0;
             }
             self.compiled_bytes += key.len() + (*self.callback_state).arena.used_bytes();
             self.compiled
@@ -275,7 +278,8 @@ impl Sandbox {
         host: &mut dyn ScriptHost,
         work: impl Fn(*mut lua_State) -> i32,
     ) -> RedisResult<(i32, usize)> {
-        let (mut status, callback_state) = (0, self.callback_state);
+        let mut status = 0;
+        let callback_state = self.callback_state;
         let mut running = RunningScript {
             host,
             charged_bytes: 0,

@@ -125,7 +125,9 @@ pub(super) fn pack(
     format: &[u8],
     values: &[Value<'_>],
 ) -> RedisResult<Vec<u8>> {
-    let (mut format, mut values, mut out) = (Format::new(host, format)?, values.iter(), Vec::new());
+    let mut format = Format::new(host, format)?;
+    let mut values = values.iter();
+    let mut out = Vec::new();
     while let Some(field) = format.next_field()? {
         let start = format.align(field, out.len());
         out.resize(start, 0);
@@ -198,7 +200,8 @@ pub(super) fn unpack(
     input: &[u8],
     position: f64,
 ) -> RedisResult<Vec<Value<'static>>> {
-    let (mut format, mut values) = (Format::new(host, format)?, Vec::new());
+    let mut format = Format::new(host, format)?;
+    let mut values = Vec::new();
     let offset = (position as u32 as usize).checked_sub(1);
     let mut offset = offset.ok_or_else(|| bad_argument("offset must be 1 or greater"))?;
     let too_short = || bad_argument("data string too short");
@@ -232,7 +235,8 @@ pub(super) fn unpack(
 }
 
 pub(super) fn size(host: &mut dyn ScriptHost, format: &[u8]) -> RedisResult<usize> {
-    let (mut format, mut total) = (Format::new(host, format)?, 0);
+    let mut format = Format::new(host, format)?;
+    let mut total = 0;
     while let Some(field) = format.next_field()? {
         let size = match field {
             Field::Padding => 1,

@@ -8,8 +8,7 @@ use super::{RedisError, RedisResult, meter};
 
 /// The maximum nesting depth of tables.
 pub(super) const DEPTH_MAX: i32 = 128;
-/// The cost of passing one value from Lua to Rust. It is charged to the script's cost budget, a
-/// deterministic limit on its work.
+/// The cost of passing one value from Lua to Rust.
 pub const VALUE_COST: usize = 64;
 
 pub enum Value<'l> {
@@ -163,8 +162,7 @@ pub fn array_items<'v>(
 
 /// The interpreter's interface to the rest of eraft.
 pub trait ScriptHost {
-    /// Charges `cost` to the script's budget, a deterministic limit on its work. Fails once the
-    /// budget is spent. See `KeyAccess::charge`.
+    /// Charges `cost` to the script's budget. See `KeyAccess::charge`.
     fn charge(&mut self, cost: usize) -> RedisResult<()>;
     /// Charges for the interpreter's own work, between two calls. Its memory is in the arena.
     fn charge_interpreter(&mut self, cost: usize) -> RedisResult<()> {
