@@ -139,6 +139,7 @@ fn combine(
     Ok(Reply::count(result.len()))
 }
 
+/// Combines the values of `keys` byte by byte. Shorter values are padded with zeros.
 fn fold(
     request: &mut Request<'_>,
     keys: &[&[u8]],
@@ -147,6 +148,7 @@ fn fold(
     let (mut result, _) = value_or_empty(request, keys[0])?;
     for key in &keys[1..] {
         let (mut value, _) = value_or_empty(request, key)?;
+        // Reading the value has paid for its own bytes, but not for the padding.
         request
             .keys
             .charge(result.len().saturating_sub(value.len()))?;
@@ -277,7 +279,8 @@ fn single_bit(
 }
 
 fn parse_operations(mut args: &[&[u8]]) -> RedisResult<Vec<(Field, Operation)>> {
-    let (mut operations, mut overflow) = (Vec::new(), Overflow::Wrap);
+    let mut operations = Vec::new();
+    let mut overflow = Overflow::Wrap;
     while let Some(keyword) = args.split_off_first() {
         args = match (&*lowercase_name(keyword), args) {
             ("get", [encoding, offset, rest @ ..]) => {
@@ -319,6 +322,8 @@ fn written_length(operations: &[(Field, Operation)]) -> usize {
     })
 }
 
+/// Runs `operations` in order, and returns a reply for each. As in Redis, the string grows to hold
+/// all written fields, even those whose write fails with `Overflow::Fail`.
 fn apply(
     request: &mut Request<'_>,
     key: &[u8],

@@ -11,9 +11,10 @@ use super::{
 
 /// The amount that every command charges to the request's cost budget.
 const COMMAND_COST: usize = 256;
-const HAVE_SUBCOMMANDS: [&str; 3] = ["memory", "xgroup", "xinfo"];
+const COMMANDS_WITH_SUBCOMMANDS: [&str; 3] = ["memory", "xgroup", "xinfo"];
 
-/// Executes a command in the selected database. `spec` is its row of the table, if it has one.
+/// Executes a command in the selected database. `spec` is its row of
+/// `proto/redis-commands.txt`, if it has one.
 ///
 /// The errors mention scripts, because a client's commands are validated before they enter the log.
 pub(super) fn dispatch(
@@ -24,7 +25,10 @@ pub(super) fn dispatch(
 ) -> RedisResult {
     request.keys.charge(COMMAND_COST)?;
     let Some(spec) = spec else {
-        return match args.first().filter(|_| HAVE_SUBCOMMANDS.contains(&name)) {
+        return match args
+            .first()
+            .filter(|_| COMMANDS_WITH_SUBCOMMANDS.contains(&name))
+        {
             Some(subcommand) => unknown_command(&format!("{name}|{}", lowercase_name(subcommand))),
             None => unknown_command(name),
         };
@@ -37,6 +41,7 @@ pub(super) fn dispatch(
         Command::Database(_) => true,
         // Even database 0 must not list the keys of the others.
         Command::Keyspace(_) => false,
+        // The keys of database 0 have no prefix.
         _ => request.database == 0,
     };
     match uses_stored_keys {

@@ -1,6 +1,6 @@
 //! Glob patterns for the Redis commands KEYS and SCAN: `*`, `?`, `[a-c]`, `[^a]`, and `\` to
-//! escape. `ts/redis/listener/glob.ts` implements the same syntax for commands that do not go through
-//! the Raft log.
+//! escape. `ts/redis/listener/glob.ts` implements the same syntax for commands that do not go
+//! through the Raft log.
 
 /// Returns the literal prefix that all matches share.
 pub fn literal_prefix(pattern: &[u8]) -> &[u8] {
@@ -15,12 +15,15 @@ pub fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
     let mut last_star = None;
     while let [byte, text_rest @ ..] = text {
         if let [b'*', rest @ ..] = pattern {
-            (last_star, pattern) = (Some((rest, text)), rest);
+            last_star = Some((rest, text));
+            pattern = rest;
         } else if let Some(rest) = match_one(pattern, *byte) {
             (pattern, text) = (rest, text_rest);
         } else if let Some((rest, [_, retry_text @ ..])) = last_star {
             // Mismatch: let the last `*` consume one more byte, and try again.
-            (last_star, pattern, text) = (Some((rest, retry_text)), rest, retry_text);
+            last_star = Some((rest, retry_text));
+            pattern = rest;
+            text = retry_text;
         } else {
             return false;
         }
@@ -34,8 +37,8 @@ fn match_one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     match pattern {
         [] => None,
         [b'?', rest @ ..] => Some(rest),
-        [b'[', b'^', rest @ ..] => match_set(rest, byte, false),
-        [b'[', rest @ ..] => match_set(rest, byte, true),
+        [b'[', b'^', rest @ ..] => match_set(rest, byte, /* expect_member */ false),
+        [b'[', rest @ ..] => match_set(rest, byte, /* expect_member */ true),
         [b'\\', literal, rest @ ..] | [literal, rest @ ..] => (*literal == byte).then_some(rest),
     }
 }

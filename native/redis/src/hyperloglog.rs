@@ -14,7 +14,8 @@ use super::{Event, RedisError, RedisResult, Reply, Request};
 
 const INDEX_BITS: u32 = 14;
 const REGISTERS: usize = 1 << INDEX_BITS;
-const RANK_MAX: usize = 65 - INDEX_BITS as usize;
+/// A register holds the highest position, from 1, of the first set bit after the index in a hash.
+const REGISTER_MAX: usize = 65 - INDEX_BITS as usize;
 const MAGIC: &[u8] = b"HYLL";
 const HEADER_BYTES: usize = 16;
 const DENSE_BYTES: usize = REGISTERS / 4 * 3;
@@ -88,9 +89,11 @@ impl Sketch {
     /// Returns true if a register has changed.
     fn insert(&mut self, element: &[u8]) -> bool {
         let hash = murmur_hash_64a(element);
-        let rank = ((hash >> INDEX_BITS).trailing_zeros() + 1).min(RANK_MAX as u32) as u8;
+        let position = ((hash >> INDEX_BITS).trailing_zeros() + 1).min(REGISTER_MAX as u32) as u8;
         let register = &mut self.registers[hash as usize % REGISTERS];
-        std::mem::replace(register, rank.max(*register)) < rank
+        let has_changed = position > *register;
+        *register = position.max(*register);
+        has_changed
     }
 
     fn merge(&mut self, encoded: &[u8]) -> RedisResult<()> {
@@ -118,7 +121,8 @@ impl Sketch {
 
     /// Fails unless the runs cover the registers exactly.
     fn merge_sparse(&mut self, body: &[u8]) -> Option<()> {
-        let (mut bytes, mut rest) = (body.iter().copied(), &mut self.registers[..]);
+        let mut bytes = body.iter().copied();
+        let mut rest = &mut self.registers[..];
         while let Some(byte) = bytes.next() {
             let (value, last) = match byte >> 6 {
                 0 => (0, byte.into()),
@@ -168,10 +172,11 @@ impl Sketch {
         for run in self.registers.chunk_by(u8::eq) {
             histogram[usize::from(run[0])] += run.len() as u32;
         }
-        let (m, counts) = (REGISTERS as f64, histogram.map(f64::from));
-        let saturated = m * tau(1.0 - counts[RANK_MAX] / m);
+        let m = REGISTERS as f64;
+        let counts = histogram.map(f64::from);
+        let saturated = m * tau(1.0 - counts[REGISTER_MAX] / m);
         let halve = |sum: f64, count: &f64| (sum + count) / 2.0;
-        let sum = counts[1..RANK_MAX].iter().rfold(saturated, halve) + m * sigma(counts[0] / m);
+        let sum = counts[1..REGISTER_MAX].iter().rfold(saturated, halve) + m * sigma(counts[0] / m);
         (std::f64::consts::LOG2_E / 2.0 * m * m / sum).round() as i64
     }
 }
@@ -196,7 +201,7 @@ fn sigma(mut x: f64) -> f64 {
     })
 }
 
-/// The correction for registers that have reached `RANK_MAX`.
+/// The correction for registers that have reached `REGISTER_MAX`.
 fn tau(mut x: f64) -> f64 {
     let mut weight = 1.0;
     let sum = series(1.0 - x, || {

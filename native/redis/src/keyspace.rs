@@ -34,9 +34,10 @@ fn matching_keys(
     type_name: Option<&str>,
 ) -> RedisResult<Vec<Reply>> {
     let prefix = glob::literal_prefix(pattern);
-    let (pattern_suffix, mut matches) = (&pattern[prefix.len()..], Vec::new());
+    let pattern_suffix = &pattern[prefix.len()..];
+    let mut matches = Vec::new();
     for key in request.keys.list(prefix)? {
-        // Charge the cost budget for the match.
+        // Charge for the worst case of `glob::matches`.
         request.keys.charge(key.len() * pattern_suffix.len())?;
         if glob::matches(pattern_suffix, &key[prefix.len()..])
             && (type_name.is_none()
@@ -50,7 +51,8 @@ fn matching_keys(
 
 /// Returns all matching keys in one page. Redis allows that, because COUNT is only a hint.
 fn scan(request: &mut Request<'_>, options: &[&[u8]]) -> RedisResult {
-    let (mut pattern, mut type_name) = (&b"*"[..], None);
+    let mut pattern = &b"*"[..];
+    let mut type_name = None;
     for option in options.chunks(2) {
         match (lowercase_name(option[0]).as_str(), option.get(1)) {
             ("match", Some(value)) => pattern = value,

@@ -9,6 +9,9 @@ use super::collection::{Collection, Direction, Tree};
 use super::reply::{Aggregate, write_bulk};
 use super::{RedisResult, Reply, ReplyWindow, Request};
 
+/// An estimate of what RESP adds to an item, used only to size a buffer.
+const ITEM_FRAMING_BYTES: usize = 16;
+
 pub(super) struct Listing<'c> {
     pub collection: &'c Collection<'c>,
     pub tree: Tree,
@@ -95,7 +98,8 @@ impl<'c> Listing<'c> {
         let Some(window) = window else {
             return Elements::Replies(Vec::new());
         };
-        let item_bytes = self.collection.bytes() / self.collection.len(self.tree).max(1) + 16;
+        let item_bytes =
+            self.collection.bytes() / self.collection.len(self.tree).max(1) + ITEM_FRAMING_BYTES;
         let expected_bytes = item_bytes.saturating_mul(self.ranks.len() + 1);
         let mut bytes = Vec::with_capacity(expected_bytes.min(window.bytes));
         if window.first_item == 0 {

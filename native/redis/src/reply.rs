@@ -41,9 +41,9 @@ impl Aggregate {
     pub fn write_header(self, element_count: usize, resp3: bool, out: &mut Vec<u8>) {
         let count = element_count as i64;
         match self {
-            Aggregate::Map if resp3 => write_number('%', count / 2, out),
-            Aggregate::Set if resp3 => write_number('~', count, out),
-            _ => write_number('*', count, out),
+            Aggregate::Map if resp3 => write_number(b'%', count / 2, out),
+            Aggregate::Set if resp3 => write_number(b'~', count, out),
+            _ => write_number(b'*', count, out),
         }
     }
 
@@ -87,19 +87,19 @@ impl Reply {
     pub fn encode(&self, resp3: bool, out: &mut Vec<u8>) {
         match self {
             Reply::Null | Reply::NullArray if resp3 => write_line(b'_', b"", out),
-            Reply::Null => write_number('$', -1, out),
-            Reply::NullArray => write_number('*', -1, out),
+            Reply::Null => write_number(b'$', -1, out),
+            Reply::NullArray => write_number(b'*', -1, out),
             Reply::Status(text) => write_line(b'+', text, out),
             Reply::Error(text) => write_line(b'-', text, out),
-            Reply::Integer(integer) => write_number(':', *integer, out),
+            Reply::Integer(integer) => write_number(b':', *integer, out),
             Reply::Bulk(bytes) => write_bulk(bytes, out),
             Reply::Boolean(boolean) if resp3 => {
                 write_line(b'#', if *boolean { b"t" } else { b"f" }, out)
             }
-            Reply::Boolean(boolean) => write_number(':', (*boolean).into(), out),
+            Reply::Boolean(boolean) => write_number(b':', (*boolean).into(), out),
             Reply::Double(double) => match format_double(*double) {
                 text if resp3 => write_line(b',', text.as_bytes(), out),
-                text => Reply::Bulk(text.into()).encode(resp3, out),
+                text => write_bulk(text.as_bytes(), out),
             },
             Reply::Array(elements) => Aggregate::Array.encode(elements, resp3, out),
             Reply::Map(elements) => Aggregate::Map.encode(elements, resp3, out),
@@ -122,14 +122,14 @@ pub(super) fn format_double(number: f64) -> String {
     )
 }
 
-fn write_number(type_prefix: char, number: i64, out: &mut Vec<u8>) {
-    out.push(type_prefix as u8);
+fn write_number(type_prefix: u8, number: i64, out: &mut Vec<u8>) {
+    out.push(type_prefix);
     out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
     out.extend_from_slice(b"\r\n");
 }
 
 pub(super) fn write_bulk(bytes: &[u8], out: &mut Vec<u8>) {
-    write_number('$', bytes.len() as i64, out);
+    write_number(b'$', bytes.len() as i64, out);
     out.extend_from_slice(bytes);
     out.extend_from_slice(b"\r\n");
 }

@@ -15,6 +15,8 @@ const SIGN: u64 = 1 << 63;
 /// An estimate of the cost of finding and removing one member of a large set.
 const MEMBER_REMOVAL_COST: usize = 3000;
 
+/// Sets the sign bit of a positive number, and inverts all bits of a negative one. Negative numbers
+/// then sort first, and those with a larger magnitude before the others.
 pub(super) fn encode_score(score: f64) -> [u8; SCORE_BYTES] {
     let bits = (score + 0.0).to_bits(); // adding 0.0 turns -0 into 0
     (if bits & SIGN == 0 { bits | SIGN } else { !bits }).to_be_bytes()
@@ -25,7 +27,7 @@ pub(super) fn decode_score(bytes: &[u8]) -> f64 {
     f64::from_bits(if bits & SIGN == 0 { !bits } else { bits ^ SIGN })
 }
 
-/// Converts an item of the secondary tree.
+/// Converts an item of the secondary tree to one with the member as key and the score as value.
 fn member_and_score(Item { mut key, .. }: Item) -> Item {
     let value = key.drain(..SCORE_BYTES.min(key.len())).collect();
     Item { key, value }
@@ -139,7 +141,8 @@ impl<'k> SortedSet<'k> {
             let member = key.get(SCORE_BYTES..).unwrap_or_default();
             let score = Reply::Double(decode_score(key));
             if has_pairs {
-                return out.push(Reply::Array(vec![Reply::Bulk(member.to_vec()), score]));
+                out.push(Reply::Array(vec![Reply::Bulk(member.to_vec()), score]));
+                return;
             }
             out.push_bulk(member);
             if with_scores {
