@@ -1,7 +1,6 @@
 //! Parsing and validation of the arguments of Redis commands.
 
 use std::borrow::Cow;
-
 use std::ops::Range;
 
 use super::{RedisError, RedisResult, command_error};
@@ -41,12 +40,13 @@ pub(super) fn integer(arg: &[u8]) -> RedisResult<i64> {
     )
 }
 
+/// Parses an integer. Fails with `message` if it is invalid or less than `min`.
 pub(super) fn at_least(min: i64, arg: &[u8], message: &str) -> RedisResult<usize> {
     let number = parse_number(arg).filter(|number| *number >= min);
     number.map_or_else(|| command_error(message), |number| Ok(number as usize))
 }
 
-pub(super) fn pop_count(arg: &[u8]) -> RedisResult<usize> {
+pub(super) fn unsigned(arg: &[u8]) -> RedisResult<usize> {
     at_least(0, arg, "value is out of range, must be positive")
 }
 
@@ -65,6 +65,12 @@ pub(super) fn choice<T, const N: usize>(arg: &[u8], keywords: [(&str, T); N]) ->
         .into_iter()
         .find(|(name, _)| arg.eq_ignore_ascii_case(name.as_bytes()));
     found.map_or_else(|| command_error(SYNTAX_ERROR), |(_, value)| Ok(value))
+}
+
+/// Removes the next argument, such as the value of an option. Its absence is a syntax error.
+pub(super) fn take_argument<'a>(args: &mut &[&'a [u8]]) -> RedisResult<&'a [u8]> {
+    let arg = args.split_off_first().copied();
+    arg.map_or_else(|| command_error(SYNTAX_ERROR), Ok)
 }
 
 pub(super) fn wrong_arity<T>(name: &str) -> RedisResult<T> {
@@ -101,6 +107,7 @@ pub(super) fn validate_timeout(arg: &[u8]) -> RedisResult<()> {
     match float(arg) {
         Err(_) => command_error("timeout is not a float or out of range"),
         Ok(..0.0) => command_error("timeout is negative"),
+        // In milliseconds, a larger timeout would be close to overflowing an i64.
         Ok(9e15..) => command_error("timeout is out of range"),
         Ok(_) => Ok(()),
     }
@@ -142,6 +149,8 @@ pub(super) struct SizeLimit {
     message: &'static str,
 }
 
+/// Builds a `SizeLimit`. `concat!` needs the size as a literal, so `equals` checks it against the
+/// constant that it repeats.
 macro_rules! size_limit {
     ($subject:literal, $bytes_max:literal, equals $limit:expr) => {{
         const _: () = assert!($bytes_max == $limit);

@@ -3,7 +3,9 @@
 
 use std::ops::Range;
 
-use super::arguments::{KEY_BYTES_MAX, SYNTAX_ERROR, integer, lowercase_name, validate_key_value};
+use super::arguments::{
+    KEY_BYTES_MAX, SYNTAX_ERROR, integer, lowercase_name, take_argument, validate_key_value,
+};
 use super::collection::copy_value;
 use super::generated::DatabaseCommand;
 use super::keyspace::flush;
@@ -54,8 +56,8 @@ fn stored_key(prefix: &[u8], key: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Takes the first argument of each command for a key, and returns it as it is stored. Each command
-/// is given by its name and that argument.
+/// Guesses the stored keys that `commands` use, assuming that the first argument of each is a key.
+/// Each command is given by its name and that argument.
 pub fn guess_stored_keys<'c>(
     commands: impl Iterator<Item = (&'c [u8], &'c [u8])>,
 ) -> impl Iterator<Item = Vec<u8>> {
@@ -102,11 +104,12 @@ fn move_key(request: &mut Request<'_>, key: &[u8], index: &[u8]) -> RedisResult 
 }
 
 fn copy(request: &mut Request<'_>, from: &[u8], to: &[u8], mut options: &[&[u8]]) -> RedisResult {
-    let (mut overwrite, mut target) = (false, request.database);
-    while let [option, rest @ ..] = options {
-        match (lowercase_name(option).as_str(), rest) {
-            ("replace", _) => (overwrite, options) = (true, rest),
-            ("db", [index, rest @ ..]) => (target, options) = (parse_database(index)?, rest),
+    let mut overwrite = false;
+    let mut target = request.database;
+    while let Some(option) = options.split_off_first() {
+        match &*lowercase_name(option) {
+            "replace" => overwrite = true,
+            "db" => target = parse_database(take_argument(&mut options)?)?,
             _ => return command_error(SYNTAX_ERROR),
         }
     }

@@ -25,7 +25,9 @@ pub(super) fn execute(
             out.push_bulk(field);
             out.push_bulk(value);
         }),
-        Hkeys(key) => open(request, key)?.list(request, Array, |out, key, _| out.push_bulk(key)),
+        Hkeys(key) => {
+            open(request, key)?.list(request, Array, |out, field, _| out.push_bulk(field))
+        }
         Hvals(key) => {
             open(request, key)?.list(request, Array, |out, _, value| out.push_bulk(value))
         }
@@ -64,7 +66,8 @@ fn get_many(request: &mut Request<'_>, key: &[u8], fields: &[&[u8]]) -> RedisRes
 }
 
 fn set(request: &mut Request<'_>, key: &[u8], pairs: &[[&[u8]; 2]]) -> RedisResult {
-    let (mut hash, mut added) = (open(request, key)?, 0);
+    let mut hash = open(request, key)?;
+    let mut added = 0;
     for [field, value] in pairs {
         added += i64::from(hash.put(request, field, value)?.is_none());
     }
@@ -73,7 +76,8 @@ fn set(request: &mut Request<'_>, key: &[u8], pairs: &[[&[u8]; 2]]) -> RedisResu
 }
 
 fn increment(request: &mut Request<'_>, key: &[u8], field: &[u8], delta: &[u8]) -> RedisResult {
-    let (delta, mut hash) = (integer(delta)?, open(request, key)?);
+    let delta = integer(delta)?;
+    let mut hash = open(request, key)?;
     let Some(old) = hash
         .get(request, field)?
         .map_or(Some(0), |old| parse_number(&old))

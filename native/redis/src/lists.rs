@@ -6,14 +6,13 @@
 use std::ops::Range;
 
 use super::arguments::{
-    MultiPop, SYNTAX_ERROR, at_least, choice, integer, lowercase_name, pop_count, rank_range,
+    MultiPop, SYNTAX_ERROR, at_least, choice, integer, lowercase_name, rank_range, unsigned,
     validate_timeout, wrong_arity,
 };
 use super::collection::Direction::{self, Backward, Forward};
 use super::collection::{Collection, Tree};
 use super::generated::ListCommand::{self, *};
 use super::listing::Listing;
-use super::members::values_reply;
 use super::{Event, RedisResult, Reply, Request, ValueType, command_error};
 
 const TREE: Tree = Tree::Primary;
@@ -88,7 +87,9 @@ fn get(request: &mut Request<'_>, key: &[u8], index: &[u8]) -> RedisResult {
 }
 
 fn range(request: &mut Request<'_>, key: &[u8], first: &[u8], last: &[u8]) -> RedisResult {
-    let (first, last, list) = (integer(first)?, integer(last)?, open(request, key)?);
+    let first = integer(first)?;
+    let last = integer(last)?;
+    let list = open(request, key)?;
     let ranks = rank_range(first, last, list.len(TREE));
     Listing::new(&list, TREE, ranks, Forward).reply(request, |out, _, value| out.push_bulk(value))
 }
@@ -104,7 +105,10 @@ fn find(
 ) -> RedisResult<Vec<usize>> {
     let mut found = Vec::new();
     list.visit(request, TREE, ranks.clone(), direction, |_, value| {
-        found.extend(direction.next(&mut ranks).filter(|_| value == element));
+        let rank = direction.next(&mut ranks);
+        if value == element {
+            found.extend(rank);
+        }
         found.len() < count
     })?;
     Ok(found)
@@ -120,7 +124,9 @@ fn position(
     element: &[u8],
     options: &[&[u8]],
 ) -> RedisResult {
-    let (mut occurrence, mut count, mut length_max) = (1, None, usize::MAX);
+    let mut occurrence = 1;
+    let mut count = None;
+    let mut length_max = usize::MAX;
     for option in options.chunks(2) {
         match (&*lowercase_name(option[0]), option.get(1)) {
             ("rank", Some(value)) => occurrence = integer(value)?,
@@ -204,7 +210,7 @@ fn remove_and_save(
 }
 
 fn pop(request: &mut Request<'_>, key: &[u8], end: Direction, count: Option<&[u8]>) -> RedisResult {
-    let count = count.map(pop_count).transpose()?;
+    let count = count.map(unsigned).transpose()?;
     Ok(pop_if_exists(request, key, end, count)?
         .unwrap_or(count.map_or(Reply::Null, |_| Reply::NullArray)))
 }
@@ -221,11 +227,12 @@ fn pop_if_exists(
         return Ok(None);
     }
     let ranks = end.first(0..list.len(TREE), count.unwrap_or(1));
-    let mut items = list.items(request, TREE, ranks, end)?;
+    let items = list.items(request, TREE, ranks, end)?;
     remove_and_save(request, list, end, items.len())?;
+    let mut elements = items.into_iter().map(|item| Reply::Bulk(item.value));
     Ok(match count {
-        Some(_) => Some(values_reply(items)),
-        None => items.pop().map(|item| Reply::Bulk(item.value)),
+        Some(_) => Some(Reply::Array(elements.collect())),
+        None => elements.next(),
     })
 }
 
@@ -295,11 +302,13 @@ fn insert(
 }
 
 fn remove(request: &mut Request<'_>, key: &[u8], count: &[u8], element: &[u8]) -> RedisResult {
-    let (count, mut list) = (integer(count)?, open(request, key)?);
+    let count = integer(count)?;
+    let mut list = open(request, key)?;
     let direction = if count < 0 { Backward } else { Forward };
     let count = unlimited_if_zero(count.unsigned_abs() as usize);
     let mut ranks = find(request, &list, element, 0..list.len(TREE), direction, count)?;
     ranks.sort_unstable();
+    // Remove adjacent elements together, and from the back, so that the other ranks stay valid.
     for run in ranks.chunk_by(|a, b| a + 1 == *b).rev() {
         list.remove_range(request, TREE, run[0]..run[0] + run.len())?;
     }
@@ -308,7 +317,9 @@ fn remove(request: &mut Request<'_>, key: &[u8], count: &[u8], element: &[u8]) -
 }
 
 fn trim(request: &mut Request<'_>, key: &[u8], first: &[u8], last: &[u8]) -> RedisResult {
-    let (first, last, mut list) = (integer(first)?, integer(last)?, open(request, key)?);
+    let first = integer(first)?;
+    let last = integer(last)?;
+    let mut list = open(request, key)?;
     let kept = rank_range(first, last, list.len(TREE));
     list.trim(request, kept)?;
     list.save(request, Event::LTrim).map(|()| Reply::ok())

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use super::arguments::{SYNTAX_ERROR, integer, lowercase_name};
+use super::arguments::{SYNTAX_ERROR, integer, lowercase_name, take_argument};
 use super::collection::{Collection, Direction, Item, Tree};
 use super::listing::{Elements, Listing};
 use super::reply::Aggregate;
@@ -27,6 +27,8 @@ const SCAN_BYTES_MAX: usize = 1024 * 1024;
 /// A scan normally returns all members with the same hash together. At this size it stops among
 /// them, so that its reply stays within the size limit.
 const COLLIDING_BYTES_MAX: usize = 5 * SCAN_BYTES_MAX / 2;
+/// An allowance for what RESP adds to a member and its value.
+const MEMBER_FRAMING_BYTES: usize = 32;
 /// The cost of hashing and sorting one member.
 const SORT_COST: usize = 128;
 
@@ -93,6 +95,7 @@ impl<'k> Members<'k> {
             self.convert_to_hashed(request)?;
             return self.put(request, member, value);
         }
+        // A small set keeps its integers in ascending order.
         if self.collection.value_type() == ValueType::Set
             && let number @ Some(_) = parse_number(member)
         {
@@ -118,6 +121,7 @@ impl<'k> Members<'k> {
             return self.collection.remove(request, TREE, &hashed_key(member));
         }
         let (rank, old) = self.search_small(request, |key| key == member)?;
+        // If the member is absent, `rank` is past the end, and nothing is removed.
         self.collection
             .remove_range(request, TREE, rank..rank + 1)?;
         Ok(old)
@@ -178,7 +182,8 @@ impl<'k> Members<'k> {
         request: &mut Request<'_>,
         matches: impl Fn(&[u8]) -> bool,
     ) -> RedisResult<(usize, Option<Vec<u8>>)> {
-        let (mut rank, mut found) = (0, None);
+        let mut rank = 0;
+        let mut found = None;
         self.collection.visit(
             request,
             TREE,
@@ -223,11 +228,13 @@ impl<'k> Members<'k> {
 
     /// Selects `count` distinct members, or `-count` members that may repeat.
     pub fn sample(&self, request: &mut Request<'_>, count: i64) -> RedisResult<Vec<Item>> {
-        let (length, wanted) = (self.len(), count.unsigned_abs() as usize);
+        let length = self.len();
+        let wanted = count.unsigned_abs() as usize;
         if length == 0 || count >= length as i64 {
             return self.all(request);
         }
-        let (mut items, mut chosen) = (Vec::new(), BTreeSet::new());
+        let mut items = Vec::new();
+        let mut chosen = BTreeSet::new();
         for index in 0..wanted {
             // Distinct ranks come from Floyd's algorithm (Bentley, "A sample of brilliance", 1987).
             let last = if count < 0 {
@@ -273,7 +280,10 @@ impl<'k> Members<'k> {
             };
             first = end.min(first + returned);
         }
-        let (mut items, mut bytes, mut position, mut next_cursor) = (Vec::new(), 0, cursor, 0);
+        let mut items = Vec::new();
+        let mut bytes = 0;
+        let mut position = cursor;
+        let mut next_cursor = 0;
         self.collection.visit(
             request,
             TREE,
@@ -282,18 +292,17 @@ impl<'k> Members<'k> {
             |key, value| {
                 let (hash, member) = key.split_first_chunk().unwrap_or((&[0; HASH_BYTES], key));
                 let hash = u32::from_be_bytes(*hash);
-                let (is_new_hash, is_full) = (
-                    hash != position as u32,
-                    items.len() >= count || bytes >= SCAN_BYTES_MAX,
-                );
+                let is_new_hash = hash != position as u32;
+                let is_full = items.len() >= count || bytes >= SCAN_BYTES_MAX;
                 if is_new_hash {
                     position = hash.into();
                 }
-                bytes += key.len() + value.len() + 32;
+                bytes += key.len() + value.len() + MEMBER_FRAMING_BYTES;
                 if (is_new_hash && is_full) || bytes > COLLIDING_BYTES_MAX {
                     next_cursor = position;
                     return false;
                 }
+                // One more member with this hash has been returned.
                 position = position.wrapping_add(1 << 32);
                 items.push(Item {
                     key: member.into(),
@@ -323,12 +332,6 @@ pub(super) fn mix(number: u64) -> u64 {
 /// Converts the stored value of a member to a reply.
 pub(super) type ValueReply = fn(Vec<u8>) -> Reply;
 
-/// Returns the values of the items, without their keys.
-pub(super) fn values_reply(items: Vec<Item>) -> Reply {
-    let values = items.into_iter().map(|item| Reply::Bulk(item.value));
-    Reply::Array(values.collect())
-}
-
 /// Returns the members, each followed by its value if `value_reply` is given.
 pub(super) fn flat_replies(items: Vec<Item>, value_reply: Option<ValueReply>) -> Vec<Reply> {
     let replies = items.into_iter().flat_map(|item| {
@@ -340,9 +343,13 @@ pub(super) fn flat_replies(items: Vec<Item>, value_reply: Option<ValueReply>) ->
     replies.flatten().collect()
 }
 
-/// Like `flat_replies`, but in RESP3 each member and its value form an array.
-pub(super) fn items_reply(items: Vec<Item>, value_reply: Option<ValueReply>, resp3: bool) -> Reply {
-    Reply::Array(match value_reply.filter(|_| resp3) {
+/// Like `flat_replies`, but with `is_nested`, each member and its value form an array.
+pub(super) fn items_reply(
+    items: Vec<Item>,
+    value_reply: Option<ValueReply>,
+    is_nested: bool,
+) -> Reply {
+    Reply::Array(match value_reply.filter(|_| is_nested) {
         Some(reply) => items
             .into_iter()
             .map(|item| Reply::Array(vec![Reply::Bulk(item.key), reply(item.value)]))
@@ -389,18 +396,20 @@ pub(super) fn scan(
         return command_error("invalid cursor");
     };
     let members = Members::open(request, key, value_type)?;
-    let (mut pattern, mut count) = (None, 10);
+    let mut pattern = None;
+    let mut count = 10;
     // As in Redis, the options are not parsed if the key is missing.
     while let Some(option) = options
         .split_off_first()
         .filter(|_| members.collection.exists())
     {
-        match (&*lowercase_name(option), options) {
-            ("match", [value, rest @ ..]) => (pattern, options) = (Some(value), rest),
-            ("count", [value, rest @ ..]) if integer(value)? > 0 => {
-                (count, options) = (integer(value)? as usize, rest)
-            }
-            ("novalues", _) if value_type == ValueType::Hash => value_reply = None,
+        match &*lowercase_name(option) {
+            "match" => pattern = Some(take_argument(&mut options)?),
+            "count" => match integer(take_argument(&mut options)?)? {
+                value @ 1.. => count = value as usize,
+                _ => return command_error(SYNTAX_ERROR),
+            },
+            "novalues" if value_type == ValueType::Hash => value_reply = None,
             _ => return command_error(SYNTAX_ERROR),
         }
     }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::arguments::{SYNTAX_ERROR, at_least, choice, float, integer, lowercase_name};
+use super::arguments::{
+    SYNTAX_ERROR, at_least, choice, float, integer, lowercase_name, take_argument,
+};
 use super::collection::Item;
 use super::generated::SetAlgebraCommand::{self, *};
 use super::members::{Members, flat_replies, items_reply};
@@ -104,6 +106,8 @@ fn combine(
     let value_reply = query.with_scores.then_some(sorted_sets::score_reply as _);
     let mut items = query.run(request)?;
     match is_sorted {
+        // Encoded scores sort like their numbers. The sort is stable, so members with equal scores
+        // stay in the byte order in which `run` returns them.
         true => items.sort_by(|a, b| a.value.cmp(&b.value)),
         // Redis lists a small set of integers in ascending order, and some clients rely on that.
         false => items.sort_by_cached_key(|item| parse_number(&item.key)),
@@ -173,34 +177,35 @@ impl<'a> Query<'a> {
             count_max: None,
         };
         for key in arguments.keys {
-            let stored_type = match arguments.value_type {
-                ValueType::SortedSet => request.keys.get(key)?.map(|entry| entry.value_type),
-                _ => None,
+            let is_sorted_set = arguments.value_type == ValueType::SortedSet
+                && request.keys.get(key)?.map(|entry| entry.value_type)
+                    == Some(ValueType::SortedSet);
+            let set = match is_sorted_set {
+                true => Members::open(request, key, ValueType::SortedSet)?,
+                false => Members::open(request, key, ValueType::Set)?,
             };
-            let value_type = stored_type.filter(|stored| *stored == ValueType::SortedSet);
-            let set = Members::open(request, key, value_type.unwrap_or(ValueType::Set))?;
             query.inputs.push((set, 1.0));
         }
         let mut args = arguments.options;
         let counts = matches!(output, Output::Count);
         let combines_scores = !counts && operation != Operation::Difference;
         while let Some(option) = args.split_off_first() {
-            match (&*lowercase_name(option), args) {
-                ("weights", _) if combines_scores && args.len() >= query.inputs.len() => {
+            match &*lowercase_name(option) {
+                "weights" if combines_scores && args.len() >= query.inputs.len() => {
                     for ((_, weight), arg) in query.inputs.iter_mut().zip(args) {
                         *weight =
                             float(arg).or_else(|_| command_error("weight value is not a float"))?;
                     }
                     args = &args[query.inputs.len()..];
                 }
-                ("aggregate", [value, rest @ ..]) if combines_scores => {
+                "aggregate" if combines_scores => {
                     let functions = [("sum", sum), ("min", f64::min), ("max", f64::max)];
-                    (query.aggregate, args) = (choice(value, functions)?, rest)
+                    query.aggregate = choice(take_argument(&mut args)?, functions)?;
                 }
-                ("withscores", _) if matches!(output, Output::Elements) => query.with_scores = true,
-                ("limit", [value, rest @ ..]) if counts => {
-                    let limit = at_least(0, value, "LIMIT can't be negative")?;
-                    (query.count_max, args) = ((limit > 0).then_some(limit), rest)
+                "withscores" if matches!(output, Output::Elements) => query.with_scores = true,
+                "limit" if counts => {
+                    let limit = at_least(0, take_argument(&mut args)?, "LIMIT can't be negative")?;
+                    query.count_max = (limit > 0).then_some(limit);
                 }
                 _ => return command_error(SYNTAX_ERROR),
             }
@@ -208,18 +213,19 @@ impl<'a> Query<'a> {
         Ok(query)
     }
 
-    /// Returns the resulting members in order, with their encoded scores.
+    /// Returns the resulting members in byte order, with their encoded scores.
     fn run(mut self, request: &mut Request<'_>) -> RedisResult<Vec<Item>> {
+        // Starting with the smallest set gives an intersection the fewest lookups.
         if self.operation != Operation::Difference {
             self.inputs.sort_by_key(|(set, _)| set.len());
         }
         // A union reads all sets. The other operations read one, and look its members up in the
         // rest.
-        let (read, looked_up) = self.inputs.split_at(if self.operation == Operation::Union {
-            self.inputs.len()
-        } else {
-            1
-        });
+        let read_count = match self.operation {
+            Operation::Union => self.inputs.len(),
+            _ => 1,
+        };
+        let (read, looked_up) = self.inputs.split_at(read_count);
         let mut scores = BTreeMap::new();
         'sets: for (set, weight) in read {
             for first in (0..set.len()).step_by(MEMBERS_PER_READ) {

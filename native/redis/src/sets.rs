@@ -1,6 +1,6 @@
 //! Redis commands on sets. `set_algebra.rs` has unions, intersections and differences.
 
-use super::arguments::{SYNTAX_ERROR, pop_count};
+use super::arguments::{SYNTAX_ERROR, unsigned};
 use super::generated::SetCommand::{self, *};
 use super::members::{Members, flat_replies, random_members, scan};
 use super::reply::Aggregate;
@@ -16,15 +16,15 @@ pub(super) fn execute(request: &mut Request<'_>, command: SetCommand<'_>) -> Red
             let set = open(request, key)?;
             Reply::try_array(members.iter().map(|member| contains(request, &set, member)))
         }
-        Smembers(key) => {
-            open(request, key)?.list(request, Aggregate::Set, |out, key, _| out.push_bulk(key))
-        }
+        Smembers(key) => open(request, key)?.list(request, Aggregate::Set, |out, member, _| {
+            out.push_bulk(member)
+        }),
         Srandmember(key, count) => random_members(request, key, ValueType::Set, count, None),
         Sscan(key, cursor, options) => scan(request, key, ValueType::Set, cursor, options, None),
         Sadd(key, members) => add(request, key, members),
         Srem(key, members) => open(request, key)?.remove_and_save(request, members, Event::SRem),
         Spop(key, []) => pop(request, key, None),
-        Spop(key, [count]) => pop(request, key, Some(pop_count(count)?)),
+        Spop(key, [count]) => pop(request, key, Some(unsigned(count)?)),
         Spop(..) => command_error(SYNTAX_ERROR),
         Smove(from, to, member) => move_member(request, from, to, member),
     }
@@ -39,7 +39,8 @@ fn contains(request: &mut Request<'_>, set: &Members<'_>, member: &[u8]) -> Redi
 }
 
 fn add(request: &mut Request<'_>, key: &[u8], members: &[&[u8]]) -> RedisResult {
-    let (mut set, mut added) = (open(request, key)?, 0);
+    let mut set = open(request, key)?;
+    let mut added = 0;
     for member in members {
         added += i64::from(set.put(request, member, &[])?.is_none());
     }

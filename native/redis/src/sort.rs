@@ -1,6 +1,6 @@
 //! SORT and SORT_RO. ALPHA compares bytes, because a locale could differ between replicas.
 
-use super::arguments::{SYNTAX_ERROR, float, integer, lowercase_name};
+use super::arguments::{SYNTAX_ERROR, float, integer, lowercase_name, take_argument};
 use super::collection::Direction::{self, Backward, Forward};
 use super::collection::{Collection, Tree};
 use super::generated::SortCommand::{self, *};
@@ -45,26 +45,24 @@ impl<'a> Query<'a> {
             destination: None,
         };
         while let Some(option) = options.split_off_first() {
-            match (&*lowercase_name(option), options) {
-                ("asc", _) => query.direction = Forward,
-                ("desc", _) => query.direction = Backward,
-                ("alpha", _) => query.is_alphabetic = true,
-                ("limit", [offset, count, rest @ ..]) => {
+            match &*lowercase_name(option) {
+                "asc" => query.direction = Forward,
+                "desc" => query.direction = Backward,
+                "alpha" => query.is_alphabetic = true,
+                "limit" => {
+                    let offset = take_argument(&mut options)?;
+                    let count = take_argument(&mut options)?;
+                    // A negative offset skips nothing, and a negative count takes all.
                     query.offset = integer(offset)?.try_into().unwrap_or(0);
                     query.count = integer(count)?.try_into().unwrap_or(usize::MAX);
-                    options = rest;
                 }
-                ("by", [pattern, rest @ ..]) => {
+                "by" => {
+                    let pattern = take_argument(&mut options)?;
                     query.keeps_order |= !pattern.contains(&b'*');
-                    (query.weight_pattern, options) = (Some(*pattern), rest);
+                    query.weight_pattern = Some(pattern);
                 }
-                ("get", [pattern, rest @ ..]) => {
-                    query.result_patterns.push(pattern);
-                    options = rest;
-                }
-                ("store", [key, rest @ ..]) if may_store => {
-                    (query.destination, options) = (Some(*key), rest)
-                }
+                "get" => query.result_patterns.push(take_argument(&mut options)?),
+                "store" if may_store => query.destination = Some(take_argument(&mut options)?),
                 _ => return command_error(SYNTAX_ERROR),
             }
         }
@@ -79,7 +77,9 @@ impl<'a> Query<'a> {
         if self.keeps_order && value_type == Some(ValueType::Set) {
             // A set has no order to keep, so sort it by bytes, as Redis does in scripts and with
             // STORE.
-            (self.keeps_order, self.is_alphabetic, self.weight_pattern) = (false, true, None);
+            self.keeps_order = false;
+            self.is_alphabetic = true;
+            self.weight_pattern = None;
         }
         let mut elements = self.read(request, key, value_type)?;
         if !self.keeps_order {
@@ -149,6 +149,7 @@ impl<'a> Query<'a> {
         Ok(selected.map(|(_, element)| element).collect())
     }
 
+    /// Returns the bytes by which an element sorts. A number is encoded so that it keeps its order.
     fn weight(&self, request: &mut Request<'_>, element: &[u8]) -> RedisResult<Option<Vec<u8>>> {
         let text = look_up(request, self.weight_pattern.unwrap_or(b"#"), element)?;
         let number = match text.as_deref() {

@@ -3,8 +3,8 @@
 use std::ops::{Bound, Range};
 
 use super::arguments::{
-    MultiPop, SYNTAX_ERROR, float, integer, lowercase_name, pop_count, rank_range,
-    validate_timeout, wrong_arity,
+    MultiPop, SYNTAX_ERROR, float, integer, lowercase_name, rank_range, unsigned, validate_timeout,
+    wrong_arity,
 };
 use super::collection::Direction::{self, Backward, Forward};
 use super::collection::Item;
@@ -223,12 +223,17 @@ impl<'a> RangeQuery<'a> {
             RangeSyntax::Fixed(by, direction) => (by, direction, false),
             _ => (By::Rank, Forward, true),
         };
-        let (mut offset, mut count, mut with_scores) = (0, -1, false);
+        // As in Redis, a count of -1 is the same as no LIMIT.
+        let mut offset = 0;
+        let mut count = -1;
+        let mut with_scores = false;
         while let Some(option) = options.split_off_first() {
             match (&*lowercase_name(option), options) {
                 ("withscores", _) if syntax != RangeSyntax::Store => with_scores = true,
                 ("limit", [first, second, rest @ ..]) => {
-                    (offset, count, options) = (integer(first)?, integer(second)?, rest)
+                    offset = integer(first)?;
+                    count = integer(second)?;
+                    options = rest;
                 }
                 ("rev", _) if is_general && direction == Forward => direction = Backward,
                 ("byscore", _) if is_general && by == By::Rank => by = By::Score,
@@ -377,7 +382,8 @@ fn add(request: &mut Request<'_>, key: &[u8], args: &[&[u8]]) -> RedisResult {
     let pairs = pairs.chunks(2).map(|pair| Ok((float(pair[0])?, pair[1])));
     let pairs = pairs.collect::<RedisResult<Vec<_>>>()?;
     let mut set = SortedSet::open(request, key)?;
-    let (mut count, mut stored_score) = (0, None);
+    let mut count = 0;
+    let mut stored_score = None;
     for (score, member) in pairs {
         // This can fail only with INCR, which has a single pair, so nothing has changed yet.
         stored_score = if has_options {
@@ -401,7 +407,8 @@ fn add(request: &mut Request<'_>, key: &[u8], args: &[&[u8]]) -> RedisResult {
 }
 
 fn remove(request: &mut Request<'_>, key: &[u8], members: &[&[u8]]) -> RedisResult {
-    let (mut set, mut count) = (SortedSet::open(request, key)?, 0);
+    let mut set = SortedSet::open(request, key)?;
+    let mut count = 0;
     for member in members {
         count += i64::from(set.remove(request, member)?);
     }
@@ -416,7 +423,8 @@ fn remove_range(
     min: &[u8],
     max: &[u8],
 ) -> RedisResult {
-    let (limits, mut set) = (Limits::parse(by, min, max)?, SortedSet::open(request, key)?);
+    let limits = Limits::parse(by, min, max)?;
+    let mut set = SortedSet::open(request, key)?;
     let ranks = limits.ranks(request, &set, Forward)?;
     set.remove_range(request, ranks.clone())?;
     let event = match by {
@@ -449,7 +457,7 @@ fn pop_items(
 fn pop(request: &mut Request<'_>, key: &[u8], direction: Direction, args: &[&[u8]]) -> RedisResult {
     let (count, is_nested) = match args {
         [] => (1, false),
-        [count] => (pop_count(count)?, request.resp3),
+        [count] => (unsigned(count)?, request.resp3),
         _ => return command_error(SYNTAX_ERROR),
     };
     let items = pop_items(request, key, direction, count)?;
@@ -467,7 +475,11 @@ fn pop_first(
         let items = pop_items(request, key, direction, count.unwrap_or(1))?;
         let mut reply = match count {
             _ if items.is_empty() => continue,
-            Some(_) => vec![items_reply(items, Some(score_reply), /* resp3 */ true)],
+            Some(_) => vec![items_reply(
+                items,
+                Some(score_reply),
+                /* is_nested */ true,
+            )],
             None => flat_replies(items, Some(score_reply)),
         };
         reply.insert(0, Reply::Bulk(key.to_vec()));

@@ -5,7 +5,8 @@
 //! the default one: `set` for a put, and `del` for a delete.
 
 use super::arguments::{
-    SYNTAX_ERROR, float, integer, lowercase_name, pairs, validate_key_value, wrong_arity,
+    SYNTAX_ERROR, float, integer, lowercase_name, pairs, take_argument, validate_key_value,
+    wrong_arity,
 };
 use super::collection::delete_if_exists;
 use super::expiry::{TimeUnit, positive_expiry_time};
@@ -83,13 +84,12 @@ struct SetOptions<'a> {
 }
 
 /// An option may be repeated, but two different conditions or kinds of TTL are an error.
-fn parse_set_options<'a>(args: &[&'a [u8]]) -> RedisResult<SetOptions<'a>> {
+fn parse_set_options<'a>(mut args: &[&'a [u8]]) -> RedisResult<SetOptions<'a>> {
     use Condition::*;
     let mut options = SetOptions::default();
-    let mut args = args.iter().copied();
-    while let Some(name) = args.next().map(lowercase_name) {
-        let mut value = || args.next().map_or_else(|| command_error(SYNTAX_ERROR), Ok);
-        match (&*name, options.condition, options.ttl) {
+    while let Some(name) = args.split_off_first() {
+        let mut value = || take_argument(&mut args);
+        match (&*lowercase_name(name), options.condition, options.ttl) {
             ("get", ..) => options.returns_old = true,
             ("nx", None | Some(Absent), _) => options.condition = Some(Absent),
             ("xx", None | Some(Present), _) => options.condition = Some(Present),
@@ -230,7 +230,10 @@ fn delete_if(request: &mut Request<'_>, key: &[u8], condition: &[u8], value: &[u
 
 fn get_range(request: &mut Request<'_>, key: &[u8], from: i64, to: i64) -> RedisResult {
     let (value, _) = value_or_empty(request, key)?;
-    let resolve_offset = |offset: i64| if offset < 0 { (value.len() as i64 + offset).max(0) } else { offset } as usize;
+    let resolve_offset = |offset: i64| match offset {
+        ..0 => value.len().saturating_add_signed(offset as isize),
+        _ => offset as usize,
+    };
     // If both offsets are negative, both may be clamped to 0, which would hide that `from` is
     // after `to`.
     let is_reversed = from < 0 && from > to;

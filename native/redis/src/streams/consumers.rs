@@ -5,7 +5,7 @@ use super::stream::{
     DELIVERED_BYTES_MAX, Id, delivered_bytes, entry_reply, id_reply, parse_id, parse_id_range,
     parse_ids,
 };
-use crate::arguments::{SYNTAX_ERROR, at_least, integer, lowercase_name};
+use crate::arguments::{SYNTAX_ERROR, at_least, integer, lowercase_name, take_argument};
 use crate::{Event, RedisError, RedisResult, Reply, Request, command_error};
 
 /// XAUTOCLAIM examines at most this many pending entries for each one that it may claim.
@@ -18,14 +18,14 @@ pub(super) fn open_existing<'k>(
     name: &'k [u8],
     context: &str,
 ) -> RedisResult<Group<'k>> {
-    Some(Group::open(request, key, name)?)
-        .filter(|group| group.exists)
-        .ok_or_else(|| {
-            let [key, name] = [key, name].map(String::from_utf8_lossy);
-            RedisError::Error(format!(
-                "NOGROUP No such key '{key}' or consumer group '{name}'{context}"
-            ))
-        })
+    let group = Group::open(request, key, name)?;
+    if group.exists {
+        return Ok(group);
+    }
+    let [key, name] = [key, name].map(String::from_utf8_lossy);
+    Err(RedisError::Error(format!(
+        "NOGROUP No such key '{key}' or consumer group '{name}'{context}"
+    )))
 }
 
 /// Like `open_existing`, with the message of XGROUP and XINFO.
@@ -44,13 +44,12 @@ fn parse_group_options(
     mut options: &[&[u8]],
     may_create: bool,
 ) -> RedisResult<(bool, Option<i64>)> {
-    let (mut creates_stream, mut entries_read) = (false, None);
+    let mut creates_stream = false;
+    let mut entries_read = None;
     while let Some(option) = options.split_off_first() {
-        match (&*lowercase_name(option), options) {
-            ("mkstream", _) if may_create => creates_stream = true,
-            ("entriesread", [value, rest @ ..]) => {
-                (entries_read, options) = (Some(integer(value)?), rest)
-            }
+        match &*lowercase_name(option) {
+            "mkstream" if may_create => creates_stream = true,
+            "entriesread" => entries_read = Some(integer(take_argument(&mut options)?)?),
             _ => return command_error(SYNTAX_ERROR),
         }
     }
@@ -160,7 +159,8 @@ pub(super) fn acknowledge(
     name: &[u8],
     ids: &[&[u8]],
 ) -> RedisResult {
-    let (mut group, mut count) = (Group::open(request, key, name)?, 0);
+    let mut group = Group::open(request, key, name)?;
+    let mut count = 0;
     if group.exists {
         for id in parse_ids(ids)? {
             count += i64::from(group.remove_pending(request, id)?);
@@ -216,8 +216,10 @@ pub(super) fn list_pending(
     let ([start, end, count] | [start, end, count, _]) = args else {
         return command_error(SYNTAX_ERROR);
     };
-    let (count, ids) = (integer(count)?, parse_id_range(start, end)?);
-    let (group, mut replies) = (open_existing(request, key, name, "")?, Vec::new());
+    let count = integer(count)?;
+    let ids = parse_id_range(start, end)?;
+    let group = open_existing(request, key, name, "")?;
+    let mut replies = Vec::new();
     let mut ranks = group.pending_ranks(request, args.get(3).copied(), ids)?;
     while (replies.len() as i64) < count
         && let Some(rank) = ranks.next()
@@ -287,6 +289,7 @@ impl<'a> Claim<'a> {
             None if self.is_forced => 1,
             _ => return Ok(()),
         };
+        // A claim with JUSTID does not count as a delivery.
         let delivery_count = self
             .delivery_count
             .unwrap_or(old_count.saturating_add((!self.returns_only_ids).into()));
@@ -323,21 +326,20 @@ pub(super) fn claim(
     let ids: Vec<_> = args.iter().map_while(|arg| parse_id(arg, 0).ok()).collect();
     let mut options = &args[ids.len()..];
     while let Some(option) = options.split_off_first() {
-        match (&*lowercase_name(option), options) {
-            ("force", _) => claim.is_forced = true,
-            ("justid", _) => claim.returns_only_ids = true,
-            ("idle", [ms, rest @ ..]) => {
-                (claim.delivered_at, options) = (now.saturating_sub(integer(ms)?), rest)
+        let has_value = !options.is_empty();
+        let mut value = || take_argument(&mut options);
+        match &*lowercase_name(option) {
+            "force" => claim.is_forced = true,
+            "justid" => claim.returns_only_ids = true,
+            "idle" if has_value => claim.delivered_at = now.saturating_sub(integer(value()?)?),
+            "time" if has_value => claim.delivered_at = integer(value()?)?,
+            "retrycount" if has_value => {
+                claim.delivery_count = Some(integer(value()?)?).filter(|count| *count >= 0)
             }
-            ("time", [ms, rest @ ..]) => (claim.delivered_at, options) = (integer(ms)?, rest),
-            ("retrycount", [count, rest @ ..]) => {
-                (claim.delivery_count, options) =
-                    (Some(integer(count)?).filter(|count| *count >= 0), rest)
+            "lastid" if has_value => {
+                group.last_delivered = group.last_delivered.max(parse_id(value()?, 0)?)
             }
-            ("lastid", [id, rest @ ..]) => {
-                (group.last_delivered, options) = (group.last_delivered.max(parse_id(id, 0)?), rest)
-            }
-            (option, _) => return command_error(format!("Unrecognized XCLAIM option '{option}'")),
+            option => return command_error(format!("Unrecognized XCLAIM option '{option}'")),
         }
     }
     if !(0..=now).contains(&claim.delivered_at) {
@@ -361,11 +363,9 @@ pub(super) fn auto_claim(
     let ids = parse_id_range(start, b"+")?;
     let mut count = 100;
     while let Some(option) = options.split_off_first() {
-        match (&*lowercase_name(option), options) {
-            ("justid", _) => claim.returns_only_ids = true,
-            ("count", [value, rest @ ..]) => {
-                (count, options) = (at_least(1, value, INVALID_COUNT)?, rest)
-            }
+        match &*lowercase_name(option) {
+            "justid" => claim.returns_only_ids = true,
+            "count" => count = at_least(1, take_argument(&mut options)?, INVALID_COUNT)?,
             _ => return command_error(SYNTAX_ERROR),
         }
     }
@@ -375,10 +375,12 @@ pub(super) fn auto_claim(
     let mut group = open_existing(request, key, name, "")?;
     // No more attempts than this fit `DELIVERED_BYTES_MAX`.
     let attempts = attempts.min(1 + DELIVERED_BYTES_MAX / group.pending_bytes(consumer));
+    // Claims shift the ranks, so the IDs are read first. The extra one may become the cursor.
     let ranks = group.pending_ranks(request, None, ids)?.take(attempts + 1);
     let ids = ranks
         .map(|rank| Ok(group.pending_at(request, rank)?.id))
         .collect::<RedisResult<Vec<_>>>()?;
+    // The cursor 0-0 tells the client that no pending entries remain.
     let mut cursor = 0;
     for (index, id) in ids.into_iter().enumerate() {
         if index == attempts

@@ -30,9 +30,11 @@ struct TrimOptions {
     threshold: Option<Threshold>,
     is_approximate: bool,
     limit: Option<usize>,
+    /// NOMKSTREAM, which only XADD accepts.
     only_if_exists: bool,
 }
 
+/// Unlike `at_least`, fails with the usual error, and not `message`, if `arg` is not an integer.
 fn not_negative(arg: &[u8], message: &str) -> RedisResult<usize> {
     integer(arg).and_then(|_| at_least(0, arg, message))
 }
@@ -97,7 +99,11 @@ impl TrimOptions {
                 return Ok(0);
             }
             let limit = self.limit.unwrap_or(TRIMMED_ENTRIES_DEFAULT);
-            let ranks = 0..if limit == 0 { count } else { count.min(limit) };
+            // LIMIT 0 means no limit.
+            let ranks = match limit {
+                0 => 0..count,
+                _ => 0..count.min(limit),
+            };
             let mut bytes = 0;
             count = 0;
             stream.collection.visit(
@@ -106,7 +112,8 @@ impl TrimOptions {
                 ranks,
                 Direction::Forward,
                 |id, fields| {
-                    (count, bytes) = (count + 1, bytes + id.len() + fields.len());
+                    count += 1;
+                    bytes += id.len() + fields.len();
                     bytes < TRIMMED_BYTES_MAX
                 },
             )?;
@@ -155,7 +162,8 @@ pub(super) fn add(request: &mut Request<'_>, key: &[u8], mut args: &[&[u8]]) -> 
     stream
         .collection
         .put(request, ENTRIES, &id.to_be_bytes(), &fields)?;
-    (stream.last_id, stream.entries_added) = (id, stream.entries_added.saturating_add(1));
+    stream.last_id = id;
+    stream.entries_added = stream.entries_added.saturating_add(1);
     options.trim(request, &mut stream)?;
     stream.save(request, Event::XAdd)?;
     Ok(id_reply(id))
@@ -175,7 +183,8 @@ pub(super) fn trim(request: &mut Request<'_>, key: &[u8], mut args: &[&[u8]]) ->
 }
 
 pub(super) fn delete(request: &mut Request<'_>, key: &[u8], ids: &[&[u8]]) -> RedisResult {
-    let (mut stream, mut count) = (Stream::open(request, key)?, 0);
+    let mut stream = Stream::open(request, key)?;
+    let mut count = 0;
     if stream.exists() {
         for id in parse_ids(ids)? {
             if stream
@@ -183,7 +192,8 @@ pub(super) fn delete(request: &mut Request<'_>, key: &[u8], ids: &[&[u8]]) -> Re
                 .remove(request, ENTRIES, &id.to_be_bytes())?
                 .is_some()
             {
-                (stream.max_deleted_id, count) = (stream.max_deleted_id.max(id), count + 1);
+                stream.max_deleted_id = stream.max_deleted_id.max(id);
+                count += 1;
             }
         }
         stream.save(request, Event::XDel)?;
@@ -198,7 +208,8 @@ pub(super) fn range(
     direction: Direction,
     options: &[&[u8]],
 ) -> RedisResult {
-    let (ids, mut count) = (parse_id_range(start, end)?, usize::MAX);
+    let ids = parse_id_range(start, end)?;
+    let mut count = usize::MAX;
     for option in options.chunks(2) {
         match option {
             [name, value] if lowercase_name(name) == "count" => {
@@ -220,7 +231,9 @@ pub(super) fn set_id(
     id: &[u8],
     options: &[&[u8]],
 ) -> RedisResult {
-    let (id, mut entries_added, mut max_deleted_id) = (parse_id(id, 0)?, None, None);
+    let id = parse_id(id, 0)?;
+    let mut entries_added = None;
+    let mut max_deleted_id = None;
     for option in options.chunks(2) {
         match (&*lowercase_name(option[0]), option.get(1)) {
             ("entriesadded", Some(value)) => {

@@ -13,7 +13,8 @@ use std::ops::{Range, RangeInclusive};
 
 use super::stream::{Id, Stream, bytes_at, id_in, id_reply, push_part, take_part};
 use crate::arguments::SizeLimit;
-use crate::collection::{Direction, Item, Tree};
+use crate::collection::Direction::Forward;
+use crate::collection::{Item, Tree};
 use crate::{Event, MALFORMED, RedisResult, Reply, Request};
 
 const GROUPS: Tree = Tree::Secondary;
@@ -63,6 +64,7 @@ fn prefix_ranks(
         .iter()
         .rposition(|byte| *byte < u8::MAX)
         .expect("a prefix begins with a letter");
+    // The least key that sorts after all keys with the prefix.
     let end = [&prefix[..last], &[prefix[last] + 1]].concat();
     Ok(stream.collection.lower_bound(request, GROUPS, prefix)?
         ..stream.collection.lower_bound(request, GROUPS, &end)?)
@@ -75,9 +77,7 @@ fn items_under(
     prefix: &[u8],
 ) -> RedisResult<Vec<Item>> {
     let ranks = prefix_ranks(request, stream, prefix)?;
-    let mut items = stream
-        .collection
-        .items(request, GROUPS, ranks, Direction::Forward)?;
+    let mut items = stream.collection.items(request, GROUPS, ranks, Forward)?;
     items
         .iter_mut()
         .for_each(|item| drop(item.key.drain(..prefix.len().min(item.key.len()))));
@@ -106,12 +106,12 @@ pub(super) fn exported_elements(
     mut skipped: usize,
     count: usize,
 ) -> RedisResult<Vec<Reply>> {
-    let (forward, mut elements) = (Direction::Forward, Vec::new());
+    let mut elements = Vec::new();
     for tag in [b"g", b"c", b"p"] {
         let all = prefix_ranks(request, stream, tag)?;
-        let ranks = forward.first(forward.skip(all.clone(), skipped), count - elements.len());
+        let ranks = Forward.first(Forward.skip(all.clone(), skipped), count - elements.len());
         skipped = skipped.saturating_sub(all.len());
-        for item in stream.collection.items(request, GROUPS, ranks, forward)? {
+        for item in stream.collection.items(request, GROUPS, ranks, Forward)? {
             request.keys.charge(PENDING_BYTES_BASE)?;
             elements.push(Reply::Array(exported_words(&item).ok_or(MALFORMED)?));
         }
@@ -188,6 +188,7 @@ impl<'k> Group<'k> {
     }
 
     pub fn destroy(mut self, request: &mut Request<'_>) -> RedisResult<()> {
+        // The group's consumers, its pending entries, and their index by owner.
         for tag in *b"cpo" {
             let ranks = prefix_ranks(request, &self.stream, &self.key(tag, &[]))?;
             self.stream

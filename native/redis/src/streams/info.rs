@@ -114,7 +114,8 @@ fn group_details(request: &mut Request<'_>, key: &[u8], name: &[u8], count: usiz
     fields.extend(progress_fields(request, &group)?);
     fields.extend(pending_fields(request, &group, None, count)?);
     let consumers = group.consumers(request)?.into_iter().map(|consumer| {
-        let [count, pending] = pending_fields(request, &group, Some(&consumer.name), count)?;
+        let [pending_count, pending] =
+            pending_fields(request, &group, Some(&consumer.name), count)?;
         Ok(map([
             ("name", Reply::Bulk(consumer.name)),
             ("seen-time", Reply::Integer(consumer.seen_at)),
@@ -122,7 +123,7 @@ fn group_details(request: &mut Request<'_>, key: &[u8], name: &[u8], count: usiz
                 "active-time",
                 Reply::Integer(consumer.active_at.unwrap_or(-1)),
             ),
-            count,
+            pending_count,
             pending,
         ]))
     });
@@ -151,6 +152,7 @@ fn pending_fields(
 }
 
 pub(super) fn consumers(request: &mut Request<'_>, key: &[u8], name: &[u8]) -> RedisResult {
+    // A missing stream has a different error than a missing group.
     Stream::open_existing(request, key)?;
     let group = require_group(Group::open(request, key, name)?)?;
     let consumers = group.consumers(request)?;

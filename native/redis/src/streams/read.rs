@@ -6,7 +6,7 @@ use super::stream::{
     DELIVERED_BYTES_MAX, ENTRIES, Id, Stream, delivered_bytes, entries_reply, entry_reply, id_in,
     id_reply, parse_id,
 };
-use crate::arguments::{SYNTAX_ERROR, integer, lowercase_name};
+use crate::arguments::{SYNTAX_ERROR, integer, lowercase_name, take_argument};
 use crate::collection::{Direction, Item};
 use crate::{RedisResult, Reply, Request, command_error, parse_number};
 
@@ -51,31 +51,29 @@ impl<'a> Read<'a> {
         };
         let name = if has_group { "xreadgroup" } else { "xread" };
         while let Some(option) = args.split_off_first() {
-            match (&*lowercase_name(option), *args) {
-                ("count", [count, rest @ ..]) if integer(count)? <= 0 => {
-                    (read.count, *args) = (usize::MAX, rest)
-                }
-                ("count", [count, rest @ ..]) => {
-                    (read.count, *args) = (integer(count)? as usize, rest)
-                }
-                ("block", [ms, rest @ ..]) => match parse_number(ms) {
+            match &*lowercase_name(option) {
+                "count" => match integer(take_argument(args)?)? {
+                    ..=0 => read.count = usize::MAX,
+                    count => read.count = count as usize,
+                },
+                "block" => match parse_number(take_argument(args)?) {
                     None => return command_error("timeout is not an integer or out of range"),
                     Some(..0) => return command_error("timeout is negative"),
-                    Some(_) => *args = rest,
+                    Some(_) => {} // the listener does the waiting
                 },
-                ("group", [group, consumer, rest @ ..]) if has_group => {
-                    (read.group, *args) = (Some([*group, *consumer]), rest)
+                "group" if has_group => {
+                    read.group = Some([take_argument(args)?, take_argument(args)?])
                 }
-                ("noack", _) if has_group => read.needs_acknowledgement = false,
-                ("streams", _) if args.len() % 2 == 1 => {
+                "noack" if has_group => read.needs_acknowledgement = false,
+                "streams" if args.len() % 2 == 1 => {
                     return command_error(format!(
                         "Unbalanced '{name}' list of streams: each key needs an ID"
                     ));
                 }
-                ("streams", _) if has_group && read.group.is_none() => {
+                "streams" if has_group && read.group.is_none() => {
                     return command_error("Missing GROUP option for XREADGROUP");
                 }
-                ("streams", [_, ..]) => return Ok(read),
+                "streams" if !args.is_empty() => return Ok(read),
                 _ => break,
             }
         }
@@ -157,7 +155,8 @@ impl<'a> Read<'a> {
         group: &mut Group<'_>,
         consumer: &[u8],
     ) -> RedisResult<Option<Reply>> {
-        let (id, pending_bytes) = (group.last_delivered, group.pending_bytes(consumer));
+        let id = group.last_delivered;
+        let pending_bytes = group.pending_bytes(consumer);
         let entries = self.entries_after(request, &group.stream, id, pending_bytes)?;
         let first_id = group.stream.edge_id(request, Direction::Forward)?;
         for id in entries.iter().map(|entry| id_in(&entry.key)) {

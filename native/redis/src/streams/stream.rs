@@ -45,6 +45,7 @@ pub(super) fn parse_ids(args: &[&[u8]]) -> RedisResult<Vec<Id>> {
     args.iter().map(|arg| parse_id(arg, 0)).collect()
 }
 
+/// Parses the bounds of XRANGE. An exclusive bound, which begins with `(`, moves inwards by one ID.
 pub(super) fn parse_id_range(start: &[u8], end: &[u8]) -> RedisResult<RangeInclusive<Id>> {
     let parse = |arg: &[u8], name, default_sequence, step| match arg {
         b"-" => Ok(0),
@@ -204,8 +205,8 @@ impl<'k> Stream<'k> {
             return entries_reply(request, &entries);
         }
         let ranks = direction.first(self.ranks(request, ENTRIES, &[], ids)?, count);
-        let (listing, mut total_cost) =
-            (Listing::new(&self.collection, ENTRIES, ranks, direction), 0);
+        let listing = Listing::new(&self.collection, ENTRIES, ranks, direction);
+        let mut total_cost = 0;
         let part = listing.reply(request, |out, key, value| {
             let (reply, cost) = entry_reply_and_cost(id_in(key), value);
             total_cost += cost;

@@ -4,7 +4,7 @@
 use super::consumers::open_existing;
 use super::group::{Pending, exported_elements};
 use super::stream::{Stream, id_reply, parse_id};
-use crate::arguments::{integer, pop_count};
+use crate::arguments::{integer, unsigned};
 use crate::{RedisResult, Reply, Request};
 
 /// Returns the element `state` of an export, and then `count` of the groups, consumers and pending
@@ -25,8 +25,8 @@ pub(super) fn state(
     elements.extend(exported_elements(
         request,
         &stream,
-        pop_count(first)?,
-        pop_count(count)?,
+        unsigned(first)?,
+        unsigned(count)?,
     )?);
     Ok(Reply::Array(elements))
 }
