@@ -122,7 +122,8 @@ impl Disk {
 
     /// Creates an empty file, and returns its inode.
     pub(super) fn create_file(&mut self, path: &Path) -> usize {
-        let (path, inode) = (path.to_path_buf(), self.inodes.len());
+        let path = path.to_path_buf();
+        let inode = self.inodes.len();
         self.inodes.push(Inode::default());
         self.change_name(NameChange::Create { path, inode });
         inode

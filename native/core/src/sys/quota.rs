@@ -11,7 +11,8 @@ use super::file_system::{File, Space, is_resource_exhaustion};
 
 const PRECISION_BYTES: u64 = 64 * 1024;
 
-/// A directory and the most that it can hold, while a probe reaches that. Clones share the value.
+/// A directory and the most bytes that it can hold, or `None` if the last probe did not reach a
+/// quota. Clones share the value.
 #[derive(Clone, Default)]
 pub struct Quota(Arc<Mutex<Option<(PathBuf, u64)>>>);
 
@@ -20,9 +21,10 @@ impl Quota {
         self.0.lock().is_some()
     }
 
-    /// Like `Space::of`, within the quota. Lists the directory if one is known.
+    /// Like `Space::of`, within the quota. If a quota is known, this walks its directory.
     pub(crate) fn space_of(&self, path: &Path) -> Space {
-        let (mut space, known) = (Space::of(path), self.0.lock().clone());
+        let mut space = Space::of(path);
+        let known = self.0.lock().clone();
         if let Some((dir, bytes)) = known {
             space.total_bytes = space.total_bytes.min(bytes);
             space.free_bytes = space.free_bytes.min(bytes.saturating_sub(used_bytes(&dir)));
@@ -30,13 +32,15 @@ impl Quota {
         space
     }
 
-    /// Extends `file` in `dir` by as much of `bytes` as the quota allows, and truncates it again.
+    /// Measures and records the quota of `dir`, if it leaves fewer than `bytes`. Extends `file`,
+    /// which is in `dir`, by as much of `bytes` as is allowed, and truncates it again.
     pub(crate) fn probe(&self, dir: &Path, file: &dyn File, mut bytes: u64) -> std::io::Result<()> {
         let length = file.len()?;
         let error = file.allocate(length + bytes).err();
         // The addon reports `EDQUOT` as `ENOSPC`, so only the free space tells them apart.
         let is_exceeded = error.is_some_and(|error| is_resource_exhaustion(&error))
             && Space::of(dir).free_bytes > 2 * bytes + PRECISION_BYTES;
+        // A binary search: each step tries to add half as much, and fails if that does not fit.
         while is_exceeded && bytes > PRECISION_BYTES {
             bytes /= 2;
             let _ = file.len().and_then(|end| file.allocate(end + bytes));
@@ -53,6 +57,7 @@ fn used_bytes(dir: &Path) -> u64 {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let sizes = entries.map(|entry| match entry.metadata() {
         Ok(metadata) if metadata.is_dir() => used_bytes(&entry.path()),
+        // `st_blocks` counts units of 512 bytes on every file system.
         metadata => metadata.map_or(0, |metadata| 512 * metadata.blocks()),
     });
     sizes.sum()

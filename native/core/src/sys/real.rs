@@ -97,7 +97,6 @@ impl FileSystem for RealFileSystem {
         fs::remove_file(path)
     }
 
-    /// Returns the device and inode number, which identify the file.
     fn id(&self, path: &Path) -> io::Result<(u64, u64)> {
         let metadata = fs::metadata(path)?;
         Ok((metadata.dev(), metadata.ino()))
@@ -115,6 +114,7 @@ impl FileSystem for RealFileSystem {
         if unsafe { libc::flock(file.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) } != 0 {
             return Err(io::Error::last_os_error());
         }
+        // A holder that did not release the lock has left its text in the file.
         let was_abandoned = file
             .metadata()
             .is_ok_and(|metadata| metadata.len() > RELEASED_TEXT.len() as u64);
