@@ -28,6 +28,7 @@ pub fn is_zero(bytes: &[u8]) -> bool {
 
 /// Decodes an optional id or time, which is stored as zeros if it is absent. `unwrap_or_default`
 /// encodes it.
+#[inline]
 pub fn nonzero<T: Default + PartialEq>(value: T) -> Option<T> {
     (value != T::default()).then_some(value)
 }

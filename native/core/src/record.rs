@@ -9,7 +9,7 @@
 //!
 //! May import: `bytes`.
 
-use crate::bytes::{is_zero, u32_at, u64_at};
+use crate::bytes::{is_zero, put_u32, put_u64, u32_at, u64_at};
 
 pub const RECORD_HEADER_BYTES: usize = 56;
 /// Records start and end at multiples of this.
@@ -111,20 +111,20 @@ pub fn seal_payload(record: &mut [u8], payload_bytes: usize, header: &Header) {
         "the buffer must have the padded size of the record"
     );
     assert!(header.kind != 0, "a record's kind must not be 0");
-    record[4..8].copy_from_slice(&(payload_bytes as u32).to_le_bytes());
+    put_u32(record, 4, payload_bytes as u32);
     record[8] = RECORD_VERSION;
     record[9] = header.kind;
     record[10..12].fill(0);
-    record[12..16].copy_from_slice(&header.group.to_le_bytes());
-    record[16..24].copy_from_slice(&header.index.to_le_bytes());
-    record[24..32].copy_from_slice(&header.term.to_le_bytes());
-    record[32..40].copy_from_slice(&header.time.to_le_bytes());
-    record[40..48].copy_from_slice(&header.first_revision.to_le_bytes());
-    record[48..52].copy_from_slice(&header.count.to_le_bytes());
+    put_u32(record, 12, header.group);
+    put_u64(record, 16, header.index);
+    put_u64(record, 24, header.term);
+    put_u64(record, 32, header.time);
+    put_u64(record, 40, header.first_revision);
+    put_u32(record, 48, header.count);
     record[52..56].fill(0);
     record[RECORD_HEADER_BYTES + payload_bytes..].fill(0);
     let checksum = crc32c::crc32c(&record[4..]);
-    record[0..4].copy_from_slice(&checksum.to_le_bytes());
+    put_u32(record, 0, checksum);
 }
 
 /// Builds a sealed record with a copy of `payload`.

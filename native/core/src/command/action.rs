@@ -171,6 +171,7 @@ pub struct RedisRequest<'a> {
     pub has_acl_scopes: bool,
     /// True if the request has the cost budget of restricted users.
     pub is_restricted: bool,
+    /// True if `items` includes the id of the run, and the scripts to store.
     pub has_preamble: bool,
     /// The Unix time at which a node received the request. `None` selects the shard's own time.
     pub received_at_us: Option<u64>,

@@ -43,7 +43,7 @@ pub struct BatchView<'a> {
     pub session: Option<SessionHeader>,
     /// The session that the batch registers, if it does.
     pub new_session: Option<NewSession>,
-    /// The number of commands, excluding sub-commands.
+    /// The number of commands that take a revision. Sub-commands, events and backup records do not.
     pub count: u32,
     pub delete_range_count: usize,
     pub range_condition_count: usize,
@@ -170,28 +170,28 @@ pub fn parse_batch(bytes: &[u8]) -> Result<BatchView<'_>, BatchError> {
 }
 
 fn parse_session(table: &fbs::CommandBatch<'_>) -> Result<Option<SessionHeader>, BatchError> {
-    let batch = SessionHeader {
+    let session = SessionHeader {
         id: table.session(),
         sequence: table.sequence(),
         acknowledged: table.acknowledged(),
         secret: table.secret(),
     };
-    if batch.id == 0 {
-        if batch.sequence != 0 || batch.acknowledged != 0 {
+    if session.id == 0 {
+        if session.sequence != 0 || session.acknowledged != 0 {
             return malformed("a batch without a session has a sequence number");
         }
         return Ok(None);
     }
-    if batch.id.max(batch.sequence) > NUMBER_MAX as u64 {
+    if session.id.max(session.sequence) > NUMBER_MAX as u64 {
         return malformed("the session id or sequence number exceeds 2^53 - 1");
     }
-    if batch.acknowledged >= batch.sequence {
+    if session.acknowledged >= session.sequence {
         return malformed("the batch acknowledges its own or a later sequence number");
     }
-    if batch.sequence - batch.acknowledged > SESSION_WINDOW as u64 {
+    if session.sequence - session.acknowledged > SESSION_WINDOW as u64 {
         return malformed("the session has too many unacknowledged batches");
     }
-    Ok(Some(batch))
+    Ok(Some(session))
 }
 
 /// Validates all commands, and sets the fields of the batch that depend on them.
@@ -276,7 +276,8 @@ fn check_allowed_in_batch(command: &Command<'_>, batch: &BatchView<'_>) -> Resul
 #[inline]
 fn check_sub_commands(parent: &Command<'_>, rest: &mut Commands<'_>) -> Result<usize, BatchError> {
     let is_redis = matches!(parent.action, Action::Redis(_));
-    let (mut has_seen_operation, mut range_condition_count) = (false, 0);
+    let mut has_seen_operation = false;
+    let mut range_condition_count = 0;
     for _ in 0..parent.sub_command_count {
         let Some(header) = rest.next_header() else {
             return malformed("a command has fewer sub-commands than its header declares");

@@ -14,7 +14,7 @@ use super::limits::{
     BATCH_BYTES_MAX, DELETE_RANGE_KEYS_MAX, EVENT_BATCH_ID_BYTES, KEY_BYTES_MAX, PAGE_WALK_BYTES,
     REDIS_BATCH_BYTES_MAX, VALUE_BYTES_MAX,
 };
-use crate::bytes::{u32_at, u64_at};
+use crate::bytes::{nonzero, u32_at, u64_at};
 use crate::generated::command_kinds::Kind;
 
 /// The bits of `CommandHeader.flags`.
@@ -372,7 +372,7 @@ impl<'a> Fields<'a> {
     /// Takes an operand that is positive if it is present.
     #[inline]
     fn optional(&mut self) -> Result<Option<u64>, BatchError> {
-        Ok(Some(self.at_least(0)?).filter(|operand| *operand != 0))
+        Ok(nonzero(self.at_least(0)?))
     }
 
     /// Takes the rest of the value.

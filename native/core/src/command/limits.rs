@@ -43,6 +43,8 @@ pub(crate) const REDIS_RESPONSE_BYTES_MAX: usize = REDIS_FRAME_BYTES_MAX - 256;
 
 /// The size of one element of a page hint (see `store/redis/page_hint.rs`).
 pub(crate) const PAGE_WALK_BYTES: usize = 16;
+/// The length of the batch id of an `EVENTS` command.
+pub(crate) const EVENT_BATCH_ID_BYTES: usize = 24;
 
 const _: () = assert!(ENTRY_BYTES_MAX == crate::record::RECORD_PAYLOAD_BYTES_MAX);
 // A response always has space for the result headers of the largest batch (24 bytes per command, 16
@@ -55,5 +57,3 @@ const _: () = assert!(REDIS_BATCH_BYTES_MAX + 1024 <= ENTRY_BYTES_MAX);
 const _: () = assert!(BATCH_COMMANDS_MAX * 24 + REDIS_BYTES_MAX + 4096 < REDIS_RESPONSE_BYTES_MAX);
 const _: () = assert!(KEY_BYTES_MAX == eraft_redis::KEY_BYTES_MAX);
 const _: () = assert!(VALUE_BYTES_MAX == eraft_redis::VALUE_BYTES_MAX);
-/// The length of the batch id of an `EVENTS` command.
-pub(crate) const EVENT_BATCH_ID_BYTES: usize = 24;

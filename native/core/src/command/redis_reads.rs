@@ -1,7 +1,13 @@
 //! Parses the read-only Redis commands of a `ReadBatch` or `ScanRequest` (`proto/command.fbs`).
+//!
+//! ```text
+//! 0          8           16     24           28           32      33         34             38
+//! | log time | Unix time | seed | cost limit | first item | flags | database | scope length | …
+//! ```
+//! The scope follows, and then the commands in RESP.
 
-use super::BatchError;
 use super::error::malformed;
+use super::{BatchError, NUMBER_MAX};
 use crate::bytes::{u32_at, u64_at};
 
 const HEADER_BYTES: usize = 38;
@@ -18,8 +24,10 @@ pub struct RedisReads<'a> {
     pub seed: u64,
     /// The budget of one call. Only its first command fails for exceeding it.
     pub cost_max: usize,
+    /// In a scan, the number of items in the earlier parts of the reply.
     pub first_item: usize,
     pub resp3: bool,
+    /// True if a command may read keys that the request does not list.
     pub has_undeclared_keys: bool,
     pub database: u8,
     /// An encoded list of the readable key prefixes. `None` allows every key.
@@ -35,7 +43,7 @@ impl<'a> RedisReads<'a> {
             return malformed("the Redis reads are truncated");
         };
         let [log_time, unix_micros] = [0, 8].map(|offset| u64_at(bytes, offset));
-        if log_time.max(unix_micros) >= 1 << 53 {
+        if log_time.max(unix_micros) > NUMBER_MAX as u64 {
             return malformed("a time of the Redis reads is out of range");
         }
         let flags = bytes[32];

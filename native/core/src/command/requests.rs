@@ -5,6 +5,7 @@ use super::batch::verify_root;
 use super::error::malformed;
 use super::limits::{CLIENT_FRAME_BYTES_MAX, KEY_BYTES_MAX, READ_KEYS_MAX, SCAN_PAGE_ENTRIES_MAX};
 use super::{BatchError, RedisReads};
+use crate::bytes::nonzero;
 use crate::generated::command::eraft::command as fbs;
 
 /// A bit of `ReadBatch.flags`: omit values from the response.
@@ -33,8 +34,8 @@ pub struct ReadRequest<'a> {
     /// If true, only existence and revision are returned.
     pub no_values: bool,
     pub blocking_locks: BlockingLocks,
-    /// If true, each absent key gets a token. If two reads return the same
-    /// token, the key was not created and deleted again between them.
+    /// If true, each absent key gets a token. If two reads return the same token, the key was not
+    /// created and deleted again between them.
     pub wants_absence_tokens: bool,
     /// The cross-shard snapshot to read from, or `None` for the current state.
     pub cross_shard_snapshot_id: Option<u64>,
@@ -217,7 +218,7 @@ pub fn parse_read(bytes: &[u8]) -> Result<ReadRequest<'_>, BatchError> {
             _ => BlockingLocks::All,
         },
         wants_absence_tokens: table.flags() & FLAG_ABSENCE_TOKENS != 0,
-        cross_shard_snapshot_id: Some(table.snapshot_id()).filter(|id| *id != 0),
+        cross_shard_snapshot_id: nonzero(table.snapshot_id()),
         system: table.system(),
         redis: redis_reads(table.redis())?,
         key_lengths: lengths,
