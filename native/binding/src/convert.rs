@@ -1,7 +1,7 @@
 //! Converts and validates the numbers, byte ranges and errors that pass between JavaScript and
 //! Rust.
 
-use eraft_core::command::{BatchView, limits};
+use eraft_core::command::{BatchView, NUMBER_MAX, limits};
 use eraft_core::engine::{EngineError, ErrorCode, LeaseCheck, Lookup, Output};
 use napi::bindgen_prelude::Uint8ArraySlice;
 use napi::{Error, JsError};
@@ -12,9 +12,6 @@ pub type Result<T> = std::result::Result<T, Exception>;
 /// An error that is thrown as a JavaScript `Error`, with an eraft error name as its `code`, and
 /// `EngineError::explanation_json` as its `message`.
 pub struct Exception(ErrorCode, String);
-
-/// The largest safe integer in JavaScript.
-const SAFE_INTEGER_MAX: f64 = 9_007_199_254_740_991.0;
 
 impl From<EngineError> for Exception {
     fn from(error: EngineError) -> Self {
@@ -35,7 +32,7 @@ pub fn bad_request(message: impl Into<String>) -> Exception {
 /// Converts a JavaScript number, which must be an integer from 0 to 2^53 - 1. `name` identifies the
 /// argument in the error message.
 pub fn to_u64(name: &str, value: f64) -> Result<u64> {
-    if (0.0..=SAFE_INTEGER_MAX).contains(&value) && value.fract() == 0.0 {
+    if (0.0..=NUMBER_MAX as f64).contains(&value) && value.fract() == 0.0 {
         Ok(value as u64)
     } else {
         Err(bad_request(format!(
@@ -47,7 +44,7 @@ pub fn to_u64(name: &str, value: f64) -> Result<u64> {
 /// Converts a u64 for JavaScript. This is exact, because the value either came from JavaScript or
 /// is a count that cannot reach 2^53.
 pub fn to_js_number(value: u64) -> f64 {
-    debug_assert!(value as f64 <= SAFE_INTEGER_MAX);
+    debug_assert!(value <= NUMBER_MAX as u64);
     value as f64
 }
 

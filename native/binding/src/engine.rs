@@ -7,8 +7,8 @@ use std::sync::{Arc, Weak};
 
 use eraft_core::debug_invariant;
 use eraft_core::engine::{
-    self, Announcement, Engine as CoreEngine, EngineError, EngineHandle, Hex, Lookup, Progress,
-    ReadRequest, SnapshotRequest, parse_id,
+    self, Announcement, Engine as CoreEngine, EngineError, EngineHandle, Hex, Lookup, ReadRequest,
+    SnapshotRequest, parse_id,
 };
 use eraft_core::record::{self, Header};
 use eraft_core::snapshot::SnapshotId;
@@ -282,7 +282,8 @@ impl Engine {
     /// Writes the users file in the background.
     #[napi(catch_unwind)]
     pub fn save_users(&self, revision: f64, table: Uint8ArraySlice<'_>) -> Result<()> {
-        let (revision, table) = (revision as u64, table.to_vec());
+        let revision = revision as u64;
+        let table = table.to_vec();
         Ok(self
             .handle
             .save_users(engine::SavedUsers { revision, table })?)
@@ -304,7 +305,7 @@ impl Engine {
     #[napi(catch_unwind)]
     pub fn poll(handle_id: u32, mut out: Float64ArraySlice<'_>) -> Result<()> {
         let handle = handle_of(handle_id)?;
-        let progress: Progress = handle.poll();
+        let progress = handle.poll();
         let numbers = [
             to_js_number(progress.durable_seq),
             f64::from(u8::from(progress.has_failed)),
@@ -505,6 +506,8 @@ impl Engine {
 
 /// How many numbers `inspectRecords` (the JavaScript name of `inspect_records`) writes per record.
 const FIELDS_PER_RECORD: usize = 8;
+/// How many numbers `submit` reads per hard state.
+const FIELDS_PER_HARD_STATE: usize = 4;
 
 #[napi]
 impl Engine {
@@ -548,8 +551,8 @@ impl Engine {
         };
         let payload_bytes =
             (payload_end as usize).checked_sub(start as usize + record::RECORD_HEADER_BYTES);
-        let payload_bytes = payload_bytes
-            .filter(|&record_bytes| record_bytes <= record::RECORD_PAYLOAD_BYTES_MAX && kind != 0);
+        let payload_bytes =
+            payload_bytes.filter(|&bytes| bytes <= record::RECORD_PAYLOAD_BYTES_MAX && kind != 0);
         let payload_bytes = payload_bytes.ok_or_else(|| {
             bad_request(format!(
                 "invalid record: kind {kind}, range {start}..{payload_end}"
@@ -625,10 +628,10 @@ impl Engine {
     ) -> Result<f64> {
         let handle = handle_of(handle_id)?;
         let states = hard_states
-            .get(..hard_state_count as usize * 4)
+            .get(..hard_state_count as usize * FIELDS_PER_HARD_STATE)
             .ok_or_else(|| bad_request("hardStates is shorter than hardStateCount requires"))?;
         let states = states
-            .chunks_exact(4)
+            .chunks_exact(FIELDS_PER_HARD_STATE)
             .map(parse_hard_state)
             .collect::<Result<Vec<_>>>()?;
         let records = input_slice(&buffer, start, end)?;
@@ -771,7 +774,7 @@ impl Engine {
         let digest = self
             .handle
             .with_store(|store| store.digests.started(group))?;
-        let digest = digest.ok_or_else(|| EngineError::bad_request("no digest was started"))?;
+        let digest = digest.ok_or_else(|| bad_request("no digest was started"))?;
         let request = SnapshotRequest::AdvanceDigest(digest);
         Ok(self.handle.submit_snapshot_request(request, tag)?)
     }

@@ -15,7 +15,6 @@ use socket2::{Domain, Socket, Type};
 
 /// The kernel lowers this to `net.core.somaxconn`.
 const BACKLOG: i32 = 16_384;
-const EINVAL: i32 = 22;
 
 /// Opens a listening socket whose port further sockets may share (`SO_REUSEPORT`). Linux divides
 /// the connections among them. Returns its file descriptor, which the caller must close, and its
@@ -40,7 +39,7 @@ pub fn listen_on_shared_port(ip_address: String, port: u16, is_first: bool) -> V
         let bound = socket.local_addr()?.as_socket().unwrap_or(address);
         io::Result::Ok(vec![socket.into_raw_fd(), bound.port().into()])
     };
-    listen().unwrap_or_else(|error| vec![-error.raw_os_error().unwrap_or(EINVAL)])
+    listen().unwrap_or_else(|error| vec![-error.raw_os_error().unwrap_or(libc::EINVAL)])
 }
 
 /// Returns the address of the native object that a response of uWebSockets.js wraps, which is its
@@ -59,10 +58,12 @@ pub fn wrapped_address(response: Object<'_>) -> Option<f64> {
         transmute::<*mut c_void, Option<FieldCount>>(count)
             .zip(transmute::<*mut c_void, Option<FieldAt>>(at))
     });
-    let ((field_count, field_at), object) = ((*METHODS)?, response.raw());
+    let (field_count, field_at) = (*METHODS)?;
+    let object = response.raw();
     // SAFETY: in Node.js, a `napi_value` is the `this` of V8's methods. The caller passes only
     // responses, which are objects whose first internal field is an aligned pointer.
     let address = unsafe { (field_count(object) > 0).then(|| field_at(object, 0)) }?;
+    // The address must not be null, and must be exact as a JavaScript number.
     (1..1 << f64::MANTISSA_DIGITS)
         .contains(&address)
         .then_some(address as f64)
