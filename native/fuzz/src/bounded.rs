@@ -70,7 +70,8 @@ fn fuzz(decoder: &Decoder, seed: u64, sequences: usize) {
     for input in &corpus {
         (0..=input.len()).for_each(|end| _ = run(&input[..end]));
     }
-    let (mut prng, mut accepted) = (Prng::new(seed), 0);
+    let mut prng = Prng::new(seed);
+    let mut accepted = 0;
     let mut random_below = |bound: usize| prng.below(bound as u64) as usize;
     for mut input in corpus.iter().cycle().take(sequences).cloned() {
         for _ in 0..MUTATIONS_PER_SEQUENCE {

@@ -1,9 +1,8 @@
-//! Fuzz targets for client requests, and for the Raft log records (encoded entries) that carry
-//! them. Each `Decoder` has a name, a source of sample inputs, and a function that returns true if
-//! it accepted its input.
+//! Fuzzers for client requests, and for the records that carry them.
 //!
-//! They cover the parsers in batch.rs, header.rs, bytes.rs, requests.rs, split.rs and record.rs,
-//! including parse_session and Header::decode.
+//! test/unit/fuzz/complete.test.ts requires this file to name every decoder that it covers. These
+//! are reached indirectly: `parse_session`, `Header::decode`, and the parsers in batch.rs,
+//! header.rs, bytes.rs, requests.rs, split.rs and record.rs.
 
 use eraft_core::command::limits::{KEY_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX};
 use eraft_core::command::*;
@@ -14,7 +13,6 @@ use flatbuffers::{FlatBufferBuilder, WIPOffset};
 
 use crate::decoder::{Decoder, Samples, Target, fix_leading_checksum, length_at, text_samples};
 
-/// The fuzz target for client requests. A `Target` is a list of decoders.
 pub(crate) const REQUESTS: Target = &[
     Decoder::new("batch", sample_batches, fuzz_batch),
     Decoder::new(
@@ -172,7 +170,7 @@ pub(crate) fn sample_record(kind: u8, index: u64, payload: &[u8]) -> Vec<u8> {
 
 pub(crate) fn build_payload(encoded_batches: &[impl AsRef<[u8]>]) -> Vec<u8> {
     let mut payload = Vec::new();
-    let budgets = eraft_core::command::CostBudgets {
+    let budgets = CostBudgets {
         unrestricted_mib: 64,
         restricted_mib: 16,
     };
@@ -320,7 +318,8 @@ pub(crate) fn sample_batches() -> Samples {
 /// Builds a batch from tuples of (kind, sub-command count, key, value, operand). The operand depends
 /// on the kind, and is for example a TTL. `session` is 0 for a batch without a session.
 fn build_batch(session: u64, commands: &[(u8, u16, &str, &str, i64)]) -> Vec<u8> {
-    let (mut headers, mut data) = (Vec::new(), String::new());
+    let mut headers = Vec::new();
+    let mut data = String::new();
     for &(kind, sub_command_count, key, value, operand) in commands {
         let flags = match kind {
             kind::REDIS => flag::ACL_SCOPED,

@@ -10,8 +10,6 @@ use eraft_core::engine::{
 
 use crate::decoder::{Decoder, Samples, Target, fix_trailing_checksum, text_samples};
 
-/// One fuzz target, which covers six decoders. Each has a name, a function that returns valid
-/// sample inputs, and a function that checks one input.
 pub(crate) const FILES: Target = &[
     Decoder::new("identity", sample_identities, fuzz_identity),
     Decoder::new("incarnations", sample_incarnations, fuzz_incarnations),
@@ -100,8 +98,8 @@ fn sample_damage() -> Samples {
 
 fn sample_incarnations() -> Samples {
     let mut incarnations = Incarnations::default();
-    (incarnations.membership_record, incarnations.rollback_reason) =
-        ("{}".into(), Some("an old copy".into()));
+    incarnations.membership_record = "{}".into();
+    incarnations.rollback_reason = Some("an old copy".into());
     incarnations.begin(1);
     incarnations.begin(u64::MAX);
     vec![incarnations.encode()]

@@ -56,7 +56,8 @@ pub fn mutate_in_place(input: &mut [u8], seed: u32) {
     let Some((_, input)) = input.split_first_mut() else {
         return;
     };
-    let (mut prng, mut mutated) = (Prng::new(seed.into()), input.to_vec());
+    let mut prng = Prng::new(seed.into());
+    let mut mutated = input.to_vec();
     // The second argument supplies the bytes that a mutation may splice in.
     mutate(&mut mutated, input, &mut |bound| {
         prng.below(bound as u64) as usize
@@ -66,11 +67,13 @@ pub fn mutate_in_place(input: &mut [u8], seed: u32) {
 }
 
 fn watch_for_hangs() {
-    let (mut last_executions, mut last_progress_seconds) = (0, 0);
+    let mut last_executions = 0;
+    let mut last_progress_seconds = 0;
     loop {
         std::thread::sleep(Duration::from_secs(1));
         if EXECUTIONS.load(Relaxed) != last_executions {
-            (last_executions, last_progress_seconds) = (EXECUTIONS.load(Relaxed), cpu_seconds());
+            last_executions = EXECUTIONS.load(Relaxed);
+            last_progress_seconds = cpu_seconds();
         }
         assert!(
             cpu_seconds() - last_progress_seconds < HANG_SECONDS,

@@ -1,12 +1,8 @@
-//! Fuzzers for Redis commands, glob and Lua patterns, JSON and scripts. See `lib.rs` for how
-//! they are run. Each fuzzer returns true if its input was accepted. A `Decoder` bundles a fuzzer
-//! with its name, its sample inputs and a *base allowance*: the memory that it may allocate
-//! regardless of the input's size.
+//! Fuzzers for Redis commands, glob and Lua patterns, JSON and scripts.
 //!
-//! test/unit/fuzz/complete.test.ts requires this file to mention every decoder of the module.
-//! Covered
-//! indirectly: `json::decode`, `parse_number`, `parse_database` and `parse_set_options`, and
-//! `Field::parse` and `parse_operations` in bitmaps.rs.
+//! test/unit/fuzz/complete.test.ts requires this file to name every decoder that it covers. These
+//! are reached indirectly: `json::decode`, `parse_number`, `parse_database` and
+//! `parse_set_options`, and `Field::parse` and `parse_operations` in bitmaps.rs.
 //!
 //! `fuzz_collection` covers the stored formats (collection/mod.rs, node.rs, members.rs,
 //! score_index.rs, stream.rs, group.rs, `parse_header`, `decode_score`, `Pending::decode`) and the
@@ -146,13 +142,13 @@ const SCRIPTS: &[&str] = &[
     "return {bit.tohex(bit.ror(5, 1)), tonumber('z', 36), select(-1, pcall(error, {}))}",
 ];
 
-/// Runs a space-separated command, and checks that a failed command writes nothing. EVAL is exempt,
-/// because a script keeps the writes that it made before an error. Returns true unless the reply is
-/// an error, whose encoding starts with `-`.
 fn fuzz_command(bytes: &mut [u8]) -> bool {
     run_command(&mut MockKeys::with_budget(4 * 1024), bytes)
 }
 
+/// Runs a space-separated command, and checks that a failed command writes nothing. EVAL is exempt,
+/// because a script keeps the writes that it made before an error. Returns true unless the reply is
+/// an error, whose encoding starts with `-`.
 fn run_command(keys: &mut MockKeys, command: &[u8]) -> bool {
     let args: Vec<&[u8]> = command.split(|&byte| byte == b' ').collect();
     let before = (keys.written.clone(), keys.pages.clone());

@@ -1,13 +1,10 @@
-//! Fuzzers for the snapshot decoders in `header.rs`, `format.rs` and `rows.rs`.
-//! `PARTS` treats its input as
-//! the parts that a peer sends (header, chunks and trailer), and `FILE` treats it as a backup file.
-//! A `Decoder` is a fuzzer: a name, valid sample inputs, and a function that returns true if an
-//! input is accepted.
+//! Fuzzers for the snapshot decoders in `header.rs`, `format.rs` and `rows.rs`. `PARTS` treats its
+//! input as the parts that a peer sends (header, chunks and trailer), and `FILE` treats it as a
+//! backup file.
 //!
-//! test/unit/fuzz/complete.test.ts requires this file to mention every decoder of the module.
-//! Covered
-//! indirectly: `Header::decode`, `ChunkHeader::decode`, `decode_verified` and `Trailer::decode`.
-//! Reading a header reaches `decode_fields` and `Origin::decode`.
+//! test/unit/fuzz/complete.test.ts requires this file to name every decoder that it covers. These
+//! are reached indirectly: `Header::decode`, `decode_fields`, `Origin::decode`,
+//! `ChunkHeader::decode`, `decode_verified` and `Trailer::decode`.
 
 use std::path::Path;
 
@@ -21,7 +18,6 @@ pub(crate) const PARTS: Decoder = Decoder::new("snapshot-parts", samples, |bytes
     fix_checksums(bytes);
     is_complete_snapshot(bytes)
 });
-/// This fuzzer may allocate 1 MiB (the base allowance) regardless of the input's size.
 pub(crate) const FILE: Decoder =
     Decoder::new("snapshot-file", samples, fuzz_file).with_base_allowance(1 << 20);
 
@@ -54,7 +50,8 @@ fn is_complete_snapshot(mut bytes: &[u8]) -> bool {
 /// accepted. A backup file may also hold several snapshots in a row.
 fn fuzz_file(bytes: &mut [u8]) -> bool {
     fix_checksums(bytes);
-    let (fs, path) = (MemoryFileSystem::new(), Path::new("/data/backup"));
+    let fs = MemoryFileSystem::new();
+    let path = Path::new("/data/backup");
     fs.create_dir(Path::new("/data")).unwrap();
     write_file_durably(&fs, path, bytes).unwrap();
     let snapshot_count = Reader::open_all(&fs, path)

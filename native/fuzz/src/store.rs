@@ -8,9 +8,8 @@
 //! page_reclamation.rs. Functions: Predecessor::decode, StoredValue::decode,
 //! parse_if_live, decode_session, decode_applied_batch, decode_applied, decode_row, decode_items,
 //! decode_lock_requests, TxnItem::decode, ReadSet::decode, WriteSetChunk::decode and
-//! ChangeKind::decode. They also reach the rows of lock_table.rs.
-//! Checking snapshot rows reaches absent_keys.rs,
-//! `Timer::parse`, `QueuedEntry::parse` and `parse_source_row`.
+//! ChangeKind::decode. Checking snapshot rows also reaches lock_table.rs, absent_keys.rs,
+//! Timer::parse and QueuedEntry::parse.
 
 use std::cell::Cell;
 use std::mem::ManuallyDrop;
@@ -35,25 +34,17 @@ use crate::command::{
 };
 use crate::decoder::{Decoder, Samples, Target};
 
-/// Fuzzes the decoders of rows. Each `Decoder` has a name, sample inputs, and a function that
-/// checks one input.
 pub(crate) const ROWS: Target = &[
     Decoder::new("row", sample_rows, fuzz_row),
     Decoder::new(
         "page-hint",
         || vec![vec![1; 32]],
         |bytes| {
-            decode_walks(bytes)
-                .map(|walk| walk.encode())
-                .inspect(|encoded| {
-                    assert!(
-                        decode_walks(encoded)
-                            .map(|walk| walk.encode())
-                            .eq([*encoded])
-                    )
-                })
-                .count()
-                > 0
+            for encoded in decode_walks(bytes).map(|walk| walk.encode()) {
+                let round_trip = decode_walks(&encoded).map(|walk| walk.encode());
+                assert!(round_trip.eq([encoded]));
+            }
+            decode_walks(bytes).next().is_some()
         },
     ),
     Decoder::new("increment", sample_increments, fuzz_increment),
@@ -153,17 +144,12 @@ fn fuzz_row(bytes: &mut [u8]) -> bool {
     let Some((key, value)) = split_row(bytes) else {
         return false;
     };
-    assert!(
-        [
-            parse_state_key(key),
-            parse_log_base_key(key),
-            parse_tombstone_key(key)
-        ]
-        .iter()
-        .flatten()
-        .count()
-            <= 1
-    );
+    let parsed = [
+        parse_state_key(key),
+        parse_log_base_key(key),
+        parse_tombstone_key(key),
+    ];
+    assert!(parsed.iter().flatten().count() <= 1);
     if let Ok(stored) = StoredValue::parse(value) {
         let (header, _length) = stored.header();
         let revision_bytes = 1..9;
@@ -217,10 +203,8 @@ fn execute_and_undo(store: &Store, batches: &[impl AsRef<[u8]>]) -> Result<(), S
 
 /// Tries `request` as each kind of read. No request may make a healthy store report corruption.
 fn fuzz_read_request(store: &Store, request: &[u8]) -> bool {
-    let (snapshot, [mut read, mut page, mut changes]) = (
-        store.read_snapshot(GROUP).unwrap(),
-        [const { Vec::new() }; 3],
-    );
+    let snapshot = store.read_snapshot(GROUP).unwrap();
+    let [mut read, mut page, mut changes] = [const { Vec::new() }; 3];
     let responses = [
         store
             .reader
@@ -256,7 +240,8 @@ fn column_families(db: &rocksdb::DB) -> impl Iterator<Item = &rocksdb::ColumnFam
 /// Replaces the value of one row. The store may report corruption, but must not panic.
 fn fuzz_forged_row(store: &Store, bytes: &[u8]) -> bool {
     thread_local!(static BATCHES: Samples = sample_batches());
-    let (db, (key, value)) = (store.raw_db(), split_row(bytes).unwrap());
+    let db = store.raw_db();
+    let (key, value) = split_row(bytes).unwrap();
     let found =
         column_families(db).find_map(|family| Some((family, db.get_cf(family, key).unwrap()?)));
     let Some((family, original)) = found else {
@@ -329,7 +314,8 @@ fn sample_rows() -> Samples {
 /// Reads rows of an incremental backup, each as
 /// `| type | key length | value length | key | value |`.
 fn fuzz_increment(bytes: &mut [u8]) -> bool {
-    let (mut reader, mut rest) = (IncrementReader::default(), &*bytes);
+    let mut reader = IncrementReader::default();
+    let mut rest = &*bytes;
     while let Some(&[row_type, key_length, value_length]) = rest.split_off(..3) {
         let lengths = [key_length, value_length].map(usize::from);
         let [Some(key), Some(value)] = lengths.map(|length| rest.split_off(..length)) else {

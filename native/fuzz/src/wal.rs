@@ -1,15 +1,9 @@
-//! Fuzzers for the WAL's file formats. Each is a `Decoder`: a name, a function that returns valid
-//! samples, and a function that checks one mutated input and returns true if the input was
-//! accepted. See `lib.rs` for how they are run.
+//! Fuzzers for the WAL's file formats, which `wal/layout.rs` describes.
 //!
-//! A segment is one WAL file. It is a chain of checksummed frames, which hold records (log entries)
-//! and items (metadata); see `layout.rs`.
-//!
-//! test/unit/fuzz/complete.test.ts requires this file to mention every decoding function of the
-//! WAL, and its file. These are covered indirectly: `FrameHeader::decode` (layout.rs),
-//! `GroupRepairState::decode` (repair_state.rs) and `Item::decode`. `parse_submission` is
+//! test/unit/fuzz/complete.test.ts requires this file to name every decoder that it covers. These
+//! are reached indirectly: `FrameHeader::decode`, `GroupRepairState::decode` (repair_state.rs),
+//! `Item::decode` and `decode_base` (items.rs), and salvage.rs. `parse_submission` is
 //! `submit::parse`.
-//! The targets also reach items.rs, salvage.rs and `decode_base`.
 
 use std::path::Path;
 
@@ -65,7 +59,8 @@ fn fuzz_segment(bytes: &mut [u8]) -> bool {
     let Ok(header) = SegmentHeader::decode(bytes) else {
         return false;
     };
-    let (mut scanner, mut replayer) = (FrameScanner::new(bytes, header), Replayer::default());
+    let mut scanner = FrameScanner::new(bytes, header);
+    let mut replayer = Replayer::default();
     let first_header = SegmentHeader {
         segment: 1,
         ..header
@@ -107,7 +102,8 @@ fn fuzz_segment(bytes: &mut [u8]) -> bool {
 /// Checks that a WAL that was opened with repair can then be opened without it.
 fn open_and_repair(bytes: &mut [u8]) -> bool {
     fix_segment_checksums(bytes);
-    let (fs, dir) = (MemoryFileSystem::new(), Path::new("/log"));
+    let fs = MemoryFileSystem::new();
+    let dir = Path::new("/log");
     fs.create_dir(dir).unwrap();
     write_file_durably(&fs, &segment_path(dir, 1), bytes).unwrap();
     let list_segments = || Ok(segment_numbers(&fs.list(dir).unwrap()));
@@ -191,10 +187,8 @@ fn sample_items() -> [Item<'static>; 6] {
 fn sample_segments() -> Samples {
     use FrameKind::*;
     let items = sample_items();
-    let (first, second) = (
-        sample_record(KIND_NOOP, /* index */ 1, b""),
-        sample_record(KIND_CONF, /* index */ 2, b"members"),
-    );
+    let first = sample_record(KIND_NOOP, /* index */ 1, b"");
+    let second = sample_record(KIND_CONF, /* index */ 2, b"members");
     let checkpoint = (Checkpoint, &items[..2], &[][..]);
     vec![
         build_segment(&[checkpoint, (Batch, &items[2..], &second), (Mark, &[], &[])]),
