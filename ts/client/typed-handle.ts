@@ -175,7 +175,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
         validateOptionNames('a read', options, READ_OPTION_NAMES);
         this.#getSignalOrThrowIfAborted(options);
         resolveReadMode(options);
-        this.#services.lifecycle.assertOpen();
+        this.#assertOpenAndGetDeadline(options);
         resolve([]);
         return;
       }

@@ -52,6 +52,10 @@ test('reads of one turn are sent as one batch per combination of read options', 
   );
 });
 
+test('getMany rejects an invalid timeout even if it has no keys', async () => {
+  await assert.rejects(createFixture().kv.getMany([], { timeoutMs: 0 }), RangeError);
+});
+
 test('a returned value is a plain Uint8Array with its own buffer', async () => {
   const { kv, clock } = await populatedFixture();
   const get = kv.get('a');
