@@ -267,7 +267,7 @@ export class Client extends KeyValueClient {
    * Releases the client's locks, ends its watches, waits for pending calls and disconnects. Idempotent.
    *
    * @param options.timeoutMs - How long to wait for pending calls, in milliseconds. Calls that are still pending then
-   *   reject with `ERAFT_CLOSED`. Default: the client's `timeoutMs`.
+   *   reject with `ERAFT_CLOSED`. Default: until no queue has advanced for the client's `timeoutMs`.
    * @example
    * await client.close({ timeoutMs: 1_000 });
    */

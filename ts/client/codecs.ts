@@ -220,8 +220,8 @@ export const codecs = {
    * `NaN` or an instance of a class, such as `Map`, or `Date` without a schema.
    *
    * @param schema - Validates the parsed JSON on every read, and before every write. Its output is what is stored, so
-   *   fields that it removes are not, except those that a transaction has read ({@link Transaction.put}). With
-   *   a schema, objects that have a `toJSON` method are accepted, because the schema can convert them back. Without one,
+   *   fields that it removes are not, except those that a transaction has read ({@link Transaction.put}). With a
+   *   schema, objects that have a `toJSON` method are accepted, because the schema can convert them back. Without one,
    *   `T` is checked only by the compiler.
    */
   json<T = unknown>(schema?: Schema<T>): Codec<T> {
@@ -254,10 +254,10 @@ export const codecs = {
    * Stores what JSON can, and also any number, `Date`, `bigint` and `Uint8Array`. A write of anything else, such as a
    * `Map`, rejects with a `TypeError`. `T` is checked only by the compiler.
    *
-   * The format is CBOR with the deterministic encoding of [RFC 8949](https://www.rfc-editor.org/rfc/rfc8949#section-4.2.1),
-   * so equal values have equal bytes. Safe integers are integers, and other numbers are floats. A `bigint` always has tag
-   * 2 or 3, and a `Date` is a float with tag 1. Undefined properties are omitted, the order of properties is lost,
-   * and -0 becomes 0.
+   * The format is CBOR with the deterministic encoding of
+   * [RFC 8949](https://www.rfc-editor.org/rfc/rfc8949#section-4.2.1), so equal values have equal bytes. Safe integers
+   * are integers, and other numbers are floats. A `bigint` always has tag 2 or 3, and a `Date` is a float with tag 1.
+   * Undefined properties are omitted, the order of properties is lost, and -0 becomes 0.
    */
   cbor<T = unknown>(): Codec<T> {
     return CBOR_CODEC as Codec<T>;

@@ -182,8 +182,8 @@ export interface ScanOptions<K = Bytes, KeysOnly extends boolean = boolean> exte
    */
   cursor?: string | null | undefined;
   /**
-   * The maximum size in bytes of one page, the entries that a scan fetches in one request. Up to 4 MiB. Default: 256
-   * KiB.
+   * The maximum size in bytes of one page, the entries that a scan fetches in one request. Up to 4 MiB. Default:
+   * 256 KiB.
    */
   pageBytes?: number;
   /** Skips loading the values. The `value` of each entry is then undefined. */
@@ -399,7 +399,7 @@ export interface Mirror<K, V> extends Iterable<[K, V]>, AsyncDisposable {
   has(key: Input<K>): boolean;
   /** The number of keys with valid values. */
   readonly size: number;
-  /** An `ERAFT_DECODE_FAILED` error for each key that is omitted, because the handle's codecs reject it or its value. */
+  /** An `ERAFT_DECODE_FAILED` error for each key that is omitted, because the codecs reject it or its value. */
   readonly invalid: readonly EraftError[];
   /**
    * While this is false, the copy has every write that was acknowledged more than `staleAfterMs` ago. While it is true,
@@ -466,8 +466,8 @@ export interface LockOptions<V = Bytes> {
 }
 
 /**
- * A held lock. It is renewed in the background and keeps the process alive until it is released. Supports `await
- * using`.
+ * A held lock. It is renewed in the background and keeps the process alive until it is released. Supports
+ * `await using`.
  */
 export interface Lock extends AsyncDisposable {
   /**
@@ -594,7 +594,7 @@ export interface Transaction<K = Encoding['bytes'], V = Encoding['bytes']> {
   put(key: Input<K>, value: Input<V>, options?: TransactionPutOptions): void;
   /** Deletes `key`, if it exists. */
   delete(key: Input<K>): void;
-  /** Adds `by` (default: 1) to the integer at `key`. It does not read the key, so concurrent increments do not conflict. */
+  /** Adds `by` (default: 1) to the integer at `key` without reading it, so concurrent increments do not conflict. */
   increment(key: CounterKey<K, V>, by?: number, options?: IncrementBounds): void;
   /**
    * Returns this transaction with the namespace and codecs of `handle`, which must belong to the same store or client.
@@ -866,8 +866,8 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * A cross-shard transaction can read 32 MiB of values. If concurrent transactions need more, some reject with
    * `ERAFT_OVERLOADED`. Stale reads and watches see the changes shard by shard, shortly after the response.
    *
-   * @param operations - The writes. Together with the conditions, they must fit in one batch of 16,384 commands and 2
-   *   MiB.
+   * @param operations - The writes. Together with the conditions, they must fit in one batch of 16,384 commands and
+   *   2 MiB.
    * @param options.when - The conditions. Default: none.
    * @returns `ok: true` with the revision of the transaction and the result of each operation, or `ok: false` with the
    *   failed conditions.

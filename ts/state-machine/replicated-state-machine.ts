@@ -51,7 +51,10 @@ export interface ClusterMembership {
   replace(node: number, replacement: number, options?: ChangeOptions): Promise<readonly NodeInfo[]>;
   /** Transfers the leadership. `node` announces it once it has applied all earlier commands. */
   lead(node: number, options?: CallOptions): Promise<readonly NodeInfo[]>;
-  /** Sets how many nodes vote: an odd number from 1 to 31, initially 3. The others apply all commands too. */
+  /**
+   * Sets how many nodes vote: an odd number from 1 to 31. The others apply all commands too. A new cluster uses 3, or
+   * its number of initial nodes if that is higher.
+   */
   setVoters(count: number, options?: CallOptions): Promise<readonly NodeInfo[]>;
 }
 

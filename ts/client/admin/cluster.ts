@@ -153,7 +153,7 @@ export interface Cluster {
    * Sets the target number of voting nodes. While there are fewer voters, nodes that have joined are promoted
    * automatically.
    *
-   * @param count - An odd number from 1 to 31. A new cluster uses 3.
+   * @param count - An odd number from 1 to 31. A new cluster uses 3, or its number of initial nodes if that is higher.
    * @returns The nodes after the change.
    * @throws `RangeError` if `count` is even or out of range.
    * @example
@@ -268,7 +268,8 @@ export interface Cluster {
    *   first waits up to five seconds for a last restore point, and at most half of `timeoutMs`.
    * @returns `lastPointError` if backup was turned off although that point could not be made.
    * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the leader cannot use the target, if it holds the backups of
-   *   another cluster, or if it has earlier backups of an unknown retention and `retentionMs` is left out. The setting is then unchanged.
+   *   another cluster, or if it has earlier backups of an unknown retention and `retentionMs` is left out. The
+   *   setting is then unchanged.
    * @example
    * await client.cluster.setBackup({ target: 's3://backups/production', retentionMs: 30 * 86_400_000 });
    */
