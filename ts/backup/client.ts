@@ -2,7 +2,7 @@
 
 import { ReadableStream } from 'node:stream/web';
 import { EraftError } from '../base/errors.js';
-import type { AdminCall, AdminRequests } from '../client/admin/maintenance.js';
+import type { AdminCall, AdminRequests } from '../client/admin/requests.js';
 import type { CallOptions } from '../client/key-value.js';
 import { validateInteger, validateOptionNames } from '../client/options.js';
 import {

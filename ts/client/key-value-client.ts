@@ -5,11 +5,12 @@ import { backupStream } from '../backup/client.js';
 import { type Clock, type Random, systemClock, withErrorHandler } from '../base/clock.js';
 import { LIMITS } from '../base/limits.js';
 import type { TraceSource } from '../base/tracing.js';
-import type { Compaction } from '../proto/compaction.js';
+import { type Compaction, decodeCompactReply, encodeCompactRequest } from '../proto/compaction.js';
+import { FRAME } from '../proto/frame.js';
 import { RedisCommands } from '../redis/client/commands.js';
 import { RedisRequests } from '../redis/client/requests.js';
 import { type Cluster, ClusterAdmin } from './admin/cluster.js';
-import { AdminRequests, compactAllNodes } from './admin/maintenance.js';
+import { AdminRequests } from './admin/requests.js';
 import { UserAdmin, type Users } from './admin/users.js';
 import { ClientLifecycle, PendingCalls, Turn } from './call.js';
 import { Channel } from './channel.js';
@@ -192,7 +193,9 @@ export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['byt
    * for (const { state } of await client.compact()) console.log(state);
    */
   async compact(options?: CallOptions): Promise<readonly Compaction[]> {
-    return await compactAllNodes(this.#admin, options);
+    const { send } = this.#admin.begin(options);
+    const frame = encodeCompactRequest();
+    return await send('the compaction request', FRAME.compact, FRAME.compactReply, frame, decodeCompactReply);
   }
 
   /**

@@ -48,7 +48,7 @@ import type { CallOptions } from '../key-value.js';
 import { assertOptionsObject, CALL_OPTION_NAMES, validateInteger, validateOptionNames } from '../options.js';
 import { validateKey } from '../size-errors.js';
 import { checkShards, type Rebuild, rebuildReplica } from './consistency.js';
-import type { AdminRequests } from './maintenance.js';
+import { type AdminRequests, awaitAdminChange } from './requests.js';
 import { type Configuration, configurationFromWire } from './placement.js';
 
 export type { ReplicaCheck, ShardCheck } from '../../proto/consistency.js';
@@ -570,31 +570,6 @@ export class ClusterAdmin implements Cluster {
     const decode = (body: Uint8Array): Configuration => configurationFromWire(decodeConfiguration(body));
     const frame = encodePlacementRequest(request);
     return this.#requests.begin(options).send(description, FRAME.placement, FRAME.configuration, frame, decode);
-  }
-}
-
-/**
- * Awaits an administrative change. The cluster continues a change after its caller stops waiting, so errors that
- * interrupt the wait are rethrown with the outcome `unknown`: the change may or may not be applied.
- *
- * @param options - The options of the call. If their signal is already aborted, the request was never sent.
- */
-export async function awaitAdminChange<T>(request: Promise<T>, options: CallOptions | undefined): Promise<T> {
-  const wasSent = options?.signal?.aborted !== true;
-  try {
-    return await request;
-  } catch (error) {
-    if (!EraftError.is(error) || !wasSent) throw error;
-    const { code, message, cause } = error;
-    // ERAFT_READ_TIMEOUT would tell the caller that nothing has changed. ERAFT_TIMEOUT has the outcome `unknown`.
-    if (code === 'ERAFT_READ_TIMEOUT') throw new EraftError('ERAFT_TIMEOUT', message, { cause });
-    // The change itself may have revoked the caller's access token and thereby closed the connection.
-    if (code === 'ERAFT_UNAUTHENTICATED') throw new EraftError(code, message, { cause, outcome: 'unknown' });
-    if (code !== 'ERAFT_ABORTED' && code !== 'ERAFT_CLOSED') throw error;
-    throw new EraftError(code, 'stopped waiting for the change; it may still be applied', {
-      cause,
-      outcome: 'unknown',
-    });
   }
 }
 

@@ -9,7 +9,7 @@ import {
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { decodeShardMap, encodeShardsRequest } from '../../proto/shard-map.js';
 import type { CallOptions } from '../key-value.js';
-import type { AdminCall, AdminRequests } from './maintenance.js';
+import type { AdminCall, AdminRequests } from './requests.js';
 
 /** Bounds of the interval at which the progress is polled. */
 const POLL_MS_MIN = 5;

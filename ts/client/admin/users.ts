@@ -19,8 +19,7 @@ import {
 } from '../../proto/users.js';
 import type { CallOptions } from '../key-value.js';
 import { CALL_OPTION_NAMES, validateOptionNames } from '../options.js';
-import { awaitAdminChange } from './cluster.js';
-import type { AdminRequests } from './maintenance.js';
+import { type AdminRequests, awaitAdminChange } from './requests.js';
 
 export type { Rights, TokenInfo, TokenTimes, User, UserLimits, Whoami } from '../../proto/users.js';
 

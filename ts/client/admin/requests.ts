@@ -1,20 +1,10 @@
-// Log compaction, and the class through which all administrative requests are sent.
+// Sends administrative requests, and reports the outcome of a change whose caller has stopped waiting.
 import { sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
-import { type Compaction, decodeCompactReply, encodeCompactRequest } from '../../proto/compaction.js';
-import { FRAME, META_GROUP } from '../../proto/frame.js';
+import { META_GROUP } from '../../proto/frame.js';
 import type { ClientDeps } from '../deps.js';
 import type { CallOptions } from '../key-value.js';
 import { CALL_OPTION_NAMES, validateOptionNames, validateSignal, validateTimeout } from '../options.js';
-
-/** Makes every node start to compact its log. */
-export async function compactAllNodes(
-  requests: AdminRequests,
-  options: CallOptions | undefined,
-): Promise<readonly Compaction[]> {
-  const [call, frame] = [requests.begin(options), encodeCompactRequest()];
-  return await call.send('the compaction request', FRAME.compact, FRAME.compactReply, frame, decodeCompactReply);
-}
 
 /** The requests of one administrative call, which share its signal and its deadline. */
 export interface AdminCall {
@@ -30,7 +20,7 @@ export interface AdminCall {
     decode: (body: Uint8Array) => T,
     group?: number,
   ): Promise<T>;
-  /** Waits between two polls of a job, at most until the deadline, and keeps the process alive. */
+  /** Waits between two polls of a job, and keeps the process alive. @throws ERAFT_TIMEOUT at the deadline. */
   sleep(ms: number): Promise<void>;
   readonly isPastDeadline: () => boolean;
 }
@@ -80,5 +70,30 @@ export class AdminRequests {
   /** Returns a random nonzero integer below 2^53. */
   randomJobId(): number {
     return 1 + Math.floor(this.#deps.random() * (Number.MAX_SAFE_INTEGER - 1));
+  }
+}
+
+/**
+ * Awaits an administrative change. The cluster continues a change after its caller stops waiting, so errors that
+ * interrupt the wait are rethrown with the outcome `unknown`: the change may or may not be applied.
+ *
+ * @param options - The options of the call. If their signal is already aborted, the request was never sent.
+ */
+export async function awaitAdminChange<T>(request: Promise<T>, options: CallOptions | undefined): Promise<T> {
+  const wasSent = options?.signal?.aborted !== true;
+  try {
+    return await request;
+  } catch (error) {
+    if (!EraftError.is(error) || !wasSent) throw error;
+    const { code, message, cause } = error;
+    // ERAFT_READ_TIMEOUT would tell the caller that nothing has changed. ERAFT_TIMEOUT has the outcome `unknown`.
+    if (code === 'ERAFT_READ_TIMEOUT') throw new EraftError('ERAFT_TIMEOUT', message, { cause });
+    // The change itself may have revoked the caller's access token and thereby closed the connection.
+    if (code === 'ERAFT_UNAUTHENTICATED') throw new EraftError(code, message, { cause, outcome: 'unknown' });
+    if (code !== 'ERAFT_ABORTED' && code !== 'ERAFT_CLOSED') throw error;
+    throw new EraftError(code, 'stopped waiting for the change; it may still be applied', {
+      cause,
+      outcome: 'unknown',
+    });
   }
 }
