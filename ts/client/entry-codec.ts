@@ -2,7 +2,7 @@
 // with stored keys.
 import { inspect, types } from 'node:util';
 import { assertBytes, type Bytes, byteLength, copyBytes, type OwnedBytes } from '../base/bytes.js';
-import { EraftError } from '../base/errors.js';
+import { EraftError, errorMessage } from '../base/errors.js';
 import { formatKey } from '../base/format-key.js';
 import { ALL_KEYS, intersect, type KeyRange } from '../base/key-range.js';
 import { LIMITS } from '../base/limits.js';
@@ -72,7 +72,7 @@ export class EntryCodec<K, V> {
     try {
       return this.#values.keepStrippedFields?.(stored, encoded as string) ?? encoded;
     } catch (cause) {
-      throw new TypeError(`cannot update the key ${this.#describeKey(storedKey)}: ${describeCause(cause)}`, { cause });
+      throw new TypeError(`cannot update the key ${this.#describeKey(storedKey)}: ${errorMessage(cause)}`, { cause });
     }
   }
 
@@ -202,15 +202,11 @@ function runEncoder(codec: Codec<unknown>, argument: unknown, name: string): Byt
     assertBytes(encoded, 'its encoded form');
     return retain(encoded); // A codec may reuse its buffer for the next argument of the same call.
   } catch (cause) {
-    throw new TypeError(`invalid ${name}: ${describeCause(cause)}`, { cause });
+    throw new TypeError(`invalid ${name}: ${errorMessage(cause)}`, { cause });
   }
 }
 
 function decodeFailed(subject: string, storedKey: Bytes, cause: unknown): EraftError {
-  const message = `cannot decode ${subject}: ${describeCause(cause)}. Read it with as('bytes', 'bytes') to inspect it`;
+  const message = `cannot decode ${subject}: ${errorMessage(cause)}. Read it with as('bytes', 'bytes') to inspect it`;
   return new EraftError('ERAFT_DECODE_FAILED', message, { cause, key: copyBytes(storedKey) });
-}
-
-function describeCause(cause: unknown): string {
-  return (cause as Error | undefined)?.message ?? String(cause);
 }

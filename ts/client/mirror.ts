@@ -42,7 +42,7 @@ import {
   validateSignal,
   validateTimeout,
 } from './options.js';
-import { BOUNDS } from './range.js';
+import { BOUNDS, boundsOf } from './range.js';
 import type { Scanner } from './reads/scan.js';
 import { WaitingCall } from './waiting-call.js';
 import { decodeCursor } from './watch/cursor.js';
@@ -420,8 +420,4 @@ export class WatchedMirror<K, V> implements Mirror<K, V> {
     }
     return await poller.waitUntilCurrent(this.#range, applied, deadline, signal);
   }
-}
-
-function boundsOf({ first, end }: KeyRange) {
-  return end.length === 0 ? { gte: first } : { gte: first, lt: end };
 }

@@ -3,11 +3,11 @@ import { assertBytes, type Bytes, copyBytes, nextKey } from '../base/bytes.js';
 import { ALL_KEYS, EMPTY_RANGE, intersect, type KeyRange, prefixRange, rangeAfterKey } from '../base/key-range.js';
 import { LIMITS } from '../base/limits.js';
 import type { RangeOptions } from './key-value.js';
-import { validateOptionNames } from './options.js';
+import { CALL_OPTION_NAMES, validateOptionNames } from './options.js';
 import { keyTooLarge } from './size-errors.js';
 
 export const BOUNDS = ['prefix', 'gte', 'gt', 'lt', 'lte'] as const;
-const DELETE_RANGE_OPTION_NAMES = [...BOUNDS, 'reverse', 'limit', 'signal', 'timeoutMs'];
+const DELETE_RANGE_OPTION_NAMES = [...BOUNDS, 'reverse', 'limit', ...CALL_OPTION_NAMES];
 
 /**
  * Rejects deleteRange arguments that are probably a mistake. Otherwise a misspelled option, an undefined bound or a
@@ -55,6 +55,11 @@ export function resolveRange(options: RangeOptions): KeyRange {
     if (bound !== undefined) range = intersect(range, rangeOfBound(name, parseBound(bound, name)));
   }
   return range;
+}
+
+/** Returns the options that select `range`. This is the inverse of `resolveRange`. */
+export function boundsOf({ first, end }: KeyRange): { gte: Uint8Array; lt?: Uint8Array } {
+  return end.length === 0 ? { gte: first } : { gte: first, lt: end };
 }
 
 function rangeOfBound(name: (typeof BOUNDS)[number], key: Uint8Array): KeyRange {

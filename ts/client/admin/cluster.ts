@@ -45,11 +45,17 @@ import {
   type SplitLimits,
 } from '../../proto/splitting.js';
 import type { CallOptions } from '../key-value.js';
-import { assertOptionsObject, CALL_OPTION_NAMES, validateInteger, validateOptionNames } from '../options.js';
+import {
+  assertOptionsObject,
+  CALL_OPTION_NAMES,
+  validateFlag,
+  validateInteger,
+  validateOptionNames,
+} from '../options.js';
 import { validateKey } from '../size-errors.js';
 import { checkShards, type Rebuild, rebuildReplica } from './consistency.js';
-import { type AdminRequests, awaitAdminChange } from './requests.js';
 import { type Configuration, configurationFromWire } from './placement.js';
+import { type AdminRequests, awaitAdminChange } from './requests.js';
 
 export type { ReplicaCheck, ShardCheck } from '../../proto/consistency.js';
 export type { ClusterEvent, EventFilter } from '../../proto/events.js';
@@ -512,9 +518,9 @@ export class ClusterAdmin implements Cluster {
 
   async backupNow(options?: Parameters<Cluster['backupNow']>[0]): Promise<{ readonly timeMs: number }> {
     validateOptionNames('backupNow', options, ['full', ...CALL_OPTION_NAMES]);
-    const { full = false, ...callOptions } = options ?? {};
-    if (typeof full !== 'boolean') throw wrongType('full', 'true or false', full);
-    const request = { type: 'point', id: this.#requests.randomJobId(), isFull: full, isPoll: false } as const;
+    const { full, ...callOptions } = options ?? {};
+    const isFull = validateFlag(full, 'full');
+    const request = { type: 'point', id: this.#requests.randomJobId(), isFull, isPoll: false } as const;
     return { timeMs: await sendBackupControl(this.#requests.begin(callOptions), request) };
   }
 
@@ -575,8 +581,7 @@ export class ClusterAdmin implements Cluster {
 
 function validateChangeOptions(method: string, options: ChangeOptions | undefined): ChangeOptions {
   validateOptionNames(method, options, ['force', ...CALL_OPTION_NAMES]);
-  if (options?.force !== undefined && typeof options.force !== 'boolean')
-    throw wrongType('force', 'true or false', options.force);
+  validateFlag(options?.force, 'force');
   return options ?? {};
 }
 

@@ -8,7 +8,7 @@ import { intersect, type KeyRange } from '../../base/key-range.js';
 import { MiB } from '../../base/limits.js';
 import { COMMAND, type Command } from '../../proto/command-batch.js';
 import type { RetainedBytes } from '../entry-codec.js';
-import { resolveRange } from '../range.js';
+import { boundsOf, resolveRange } from '../range.js';
 import type { CommitResult } from '../writes/call.js';
 import type { RequestOptions, StoredEntries, TransactionBackend } from './backend.js';
 import { ReadSet } from './read-set.js';
@@ -185,8 +185,8 @@ export class Attempt {
     yield* written;
   }
 
-  async *#scanStored({ first, end }: KeyRange, reverse: boolean, limit: number) {
-    const bounds = end.length === 0 ? { gte: first } : { gte: first, lt: end };
+  async *#scanStored(range: KeyRange, reverse: boolean, limit: number) {
+    const bounds = boundsOf(range);
     const { signal, timeoutMs } = this.#options;
     const iterator = this.#backend.scan({ ...bounds, reverse, limit, signal, timeoutMs })[Symbol.asyncIterator]();
     for (;;) {

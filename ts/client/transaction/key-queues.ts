@@ -5,6 +5,7 @@
 // in every queue. The waiter with the lowest ticket thus depends only on running transactions, so there is no deadlock.
 // A holder that keeps conflicting with writes from elsewhere takes a new ticket, so that it does not starve the others.
 import type { Clock } from '../../base/clock.js';
+import { NEVER } from '../queue-progress.js';
 
 /**
  * A client whose queue never empties would always commit before a more distant one, whose reads are then stale. So it
@@ -100,7 +101,7 @@ export class KeyQueues {
 
   /** Returns when a holder of one of the keys last finished. */
   advancedAt({ keys }: QueuePlace): number {
-    return Math.max(...Array.from(keys, (key) => this.#queues.get(key)?.advancedAt ?? Number.NEGATIVE_INFINITY));
+    return Math.max(...Array.from(keys, (key) => this.#queues.get(key)?.advancedAt ?? NEVER));
   }
 
   /** Leaves all queues. */
@@ -164,13 +165,12 @@ export class KeyQueues {
 }
 
 function newQueue(now: number): KeyQueue {
-  const never = Number.NEGATIVE_INFINITY;
   return {
     holder: undefined,
     waiters: [],
-    advancedAt: never,
+    advancedAt: NEVER,
     usedSince: now,
     revision: undefined,
-    otherWriterAt: never,
+    otherWriterAt: NEVER,
   };
 }

@@ -9,13 +9,13 @@ import type { ClientDeps } from '../deps.js';
 import { createEntry } from '../entry.js';
 import type { EntryCodec } from '../entry-codec.js';
 import type { Change, ChangeBatch, Watch, WatchOptions } from '../key-value.js';
-import { validateFlag, validateOptionNames, validateSignal, validateTimeout } from '../options.js';
+import { CALL_OPTION_NAMES, validateFlag, validateOptionNames, validateSignal, validateTimeout } from '../options.js';
 import { BOUNDS, resolveRange } from '../range.js';
 import { isHistoryLost, isTransientError } from './change-log.js';
 import { decodeCursor, encodeCursor, firstKeyOf, type ShardCursor } from './cursor.js';
 import { type ChangePoller, WATCHED_KINDS } from './poller.js';
 
-const OPTION_NAMES = ['key', ...BOUNDS, 'initial', 'cursor', 'signal', 'timeoutMs'];
+const OPTION_NAMES = ['key', ...BOUNDS, 'initial', 'cursor', ...CALL_OPTION_NAMES];
 
 interface WatchPlan {
   readonly range: KeyRange;

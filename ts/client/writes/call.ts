@@ -119,7 +119,7 @@ function rangeTooLargeError(): EraftError {
   );
 }
 
-export function wrongTypeError(subject: string): EraftError {
+function wrongTypeError(subject: string): EraftError {
   const message = `${subject} found a Redis collection, which only Redis commands can read or change; nothing was changed`;
   return new EraftError('ERAFT_WRONG_TYPE', message);
 }
@@ -162,7 +162,7 @@ export function errorOf(result: CommandResult, operation: string): EraftError {
 }
 
 /** Creates the error for a write that was definitely applied, but whose result is unavailable. */
-export function appliedWithoutResult(revision: number | undefined, reason: string, cause?: unknown): EraftError {
+function appliedWithoutResult(revision: number | undefined, reason: string, cause?: unknown): EraftError {
   const revisionText = revision === undefined ? '' : ` with revision ${revision}`;
   return new EraftError('ERAFT_OUTCOME_UNKNOWN', `the write was applied${revisionText}, but ${reason}`, { cause });
 }
