@@ -1,9 +1,8 @@
-// The WebSocket opening handshake (RFC 6455, section 4): one HTTP request and its response. Failures use the close code
-// 1002, "protocol error".
+// The WebSocket opening handshake (RFC 6455, section 4): one HTTP request and its response.
 import { createHash } from 'node:crypto';
 import type { ErrorCode } from '../../base/errors.js';
 import { decodeHttpError } from '../../proto/http-error.js';
-import { WebSocketProtocolError } from './message-reader.js';
+import { CLOSE_CODE, WebSocketProtocolError } from './message-reader.js';
 
 /** The limit on the size of the server's HTTP response to the upgrade request. */
 export const RESPONSE_BYTES_MAX = 16 * 1024;
@@ -40,7 +39,7 @@ export class HandshakeRejectedError extends WebSocketProtocolError {
     const error = decodeHttpError(body);
     // An eraft node gives its reason in one short line of text. Drop any other body, such as a proxy's HTML error page.
     const line = /^[^<\n]{1,400}\n?$/.test(body) ? body.trim() : undefined;
-    super(1002, error?.message ?? (line || `the server responded with HTTP status ${status}`));
+    super(CLOSE_CODE.protocol, error?.message ?? (line || `the server responded with HTTP status ${status}`));
     this.status = status;
     this.errorCode = error?.code;
   }
@@ -88,5 +87,5 @@ export function validateUpgradeResponse(head: string, body: string, key: string)
 }
 
 function invalidHandshake(reason: string): WebSocketProtocolError {
-  return new WebSocketProtocolError(1002, `the server is not an eraft node: ${reason}`);
+  return new WebSocketProtocolError(CLOSE_CODE.protocol, `the server is not an eraft node: ${reason}`);
 }

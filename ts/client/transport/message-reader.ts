@@ -2,21 +2,20 @@
 import { isUtf8 } from 'node:buffer';
 
 export const OPCODE = { continuation: 0, text: 1, binary: 2, close: 8, ping: 9, pong: 10 } as const;
+/** The status codes with which the client closes a connection (RFC 6455, section 7.4.1). */
+export const CLOSE_CODE = { normal: 1000, protocol: 1002, invalidUtf8: 1007, tooLarge: 1009 } as const;
 const CONTROL_BYTES_MAX = 125;
 
-const FINAL_BIT = 0x80;
+export const FINAL_BIT = 0x80;
 const RESERVED_BITS = 0x70;
 const CONTROL_OPCODE_BIT = 0x08;
-const MASKED_BIT = 0x80;
+export const MASKED_BIT = 0x80;
 const INITIAL_BUFFER_BYTES = 64 * 1024;
 /** A buffer that grew beyond this size for a large message is released once it is empty. */
 const RETAINED_BYTES_MAX = 4 * INITIAL_BUFFER_BYTES;
 const EMPTY = Buffer.alloc(0);
 
-/**
- * The server violated the WebSocket protocol. `code` is the status code for the close frame: 1002 for a protocol error,
- * 1007 for invalid UTF-8, or 1009 for a message that is too large.
- */
+/** The server violated the WebSocket protocol. `code` is the `CLOSE_CODE` for the close frame. */
 export class WebSocketProtocolError extends Error {
   readonly code: number;
 
@@ -134,21 +133,24 @@ export class MessageReader {
       length = buffer.readUInt32BE(offset + 2) * 2 ** 32 + buffer.readUInt32BE(offset + 6);
     }
     if ((firstByte & RESERVED_BITS) !== 0)
-      throw new WebSocketProtocolError(1002, 'received a frame with reserved bits set');
+      throw new WebSocketProtocolError(CLOSE_CODE.protocol, 'received a frame with reserved bits set');
     if ((secondByte & MASKED_BIT) !== 0)
-      throw new WebSocketProtocolError(1002, 'received a masked frame from the server');
+      throw new WebSocketProtocolError(CLOSE_CODE.protocol, 'received a masked frame from the server');
     if ((this.#opcode & CONTROL_OPCODE_BIT) !== 0) {
       if (this.#opcode > OPCODE.pong)
-        throw new WebSocketProtocolError(1002, `received a frame with unknown opcode ${this.#opcode}`);
+        throw new WebSocketProtocolError(CLOSE_CODE.protocol, `received a frame with unknown opcode ${this.#opcode}`);
       if (!this.#final || length > CONTROL_BYTES_MAX)
-        throw new WebSocketProtocolError(1002, 'received a fragmented or oversized control frame');
+        throw new WebSocketProtocolError(CLOSE_CODE.protocol, 'received a fragmented or oversized control frame');
     } else {
       if (this.#opcode > OPCODE.binary)
-        throw new WebSocketProtocolError(1002, `received a frame with unknown opcode ${this.#opcode}`);
+        throw new WebSocketProtocolError(CLOSE_CODE.protocol, `received a frame with unknown opcode ${this.#opcode}`);
       if ((this.#opcode === OPCODE.continuation) !== (this.#fragmentOpcode !== 0))
-        throw new WebSocketProtocolError(1002, 'received message fragments out of order');
+        throw new WebSocketProtocolError(CLOSE_CODE.protocol, 'received message fragments out of order');
       if (this.#fragmentBytes + length > this.#bytesMax)
-        throw new WebSocketProtocolError(1009, `received a message of more than ${this.#bytesMax} bytes`);
+        throw new WebSocketProtocolError(
+          CLOSE_CODE.tooLarge,
+          `received a message of more than ${this.#bytesMax} bytes`,
+        );
     }
     return this.#headerBytes + length;
   }
@@ -201,8 +203,8 @@ function parseCloseCode(payload: Buffer): number | undefined {
   // RFC 6455, section 7.4: 1004 to 1006 must never be sent, and 3000 to 4999 are for libraries and applications.
   const isStandardCode = code >= 1000 && code <= 1014 && code !== 1004 && code !== 1005 && code !== 1006;
   if (!isStandardCode && !(code >= 3000 && code <= 4999))
-    throw new WebSocketProtocolError(1002, 'received a close frame with an invalid code');
+    throw new WebSocketProtocolError(CLOSE_CODE.protocol, 'received a close frame with an invalid code');
   if (!isUtf8(payload.subarray(2)))
-    throw new WebSocketProtocolError(1007, 'received a close frame whose reason is not UTF-8');
+    throw new WebSocketProtocolError(CLOSE_CODE.invalidUtf8, 'received a close frame whose reason is not UTF-8');
   return code;
 }

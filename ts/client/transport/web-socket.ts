@@ -23,7 +23,15 @@ import {
   rejectionBodyBytes,
   validateUpgradeResponse,
 } from './handshake.js';
-import { MessageReader, type MessageSink, OPCODE, WebSocketProtocolError } from './message-reader.js';
+import {
+  CLOSE_CODE,
+  FINAL_BIT,
+  MASKED_BIT,
+  MessageReader,
+  type MessageSink,
+  OPCODE,
+  WebSocketProtocolError,
+} from './message-reader.js';
 
 export interface WebSocketEvents {
   /** The handshake is complete, and messages may be sent. */
@@ -53,8 +61,6 @@ export interface WebSocketOptions {
 /** The size of the buffer in which messages are combined into one write. */
 const SEND_BUFFER_BYTES = 64 * 1024;
 const HEADER_BYTES_MAX = 14;
-const FINAL_BIT = 0x80;
-const MASKED_BIT = 0x80;
 const EMPTY = Buffer.alloc(0);
 
 /** Pings are not answered while more than this many bytes are queued in the socket. */
@@ -63,7 +69,6 @@ const QUEUED_BYTES_MAX = 64 * 1024;
 /** How long to wait for the server to close its side before the socket is destroyed. */
 const CLOSE_TIMEOUT_MS = 250;
 const TLS_PROBE_TIMEOUT_MS = 1_000;
-const CLOSE_NORMAL = 1000;
 
 type State = 'dialling' | 'open' | 'closed';
 
@@ -128,6 +133,7 @@ export class WebSocketClient implements MessageSink {
       this.#reportClosed(reason, error);
       return;
     }
+    // The server has closed a plain connection without sending a byte. A probe tells whether it expected TLS.
     this.#markClosed();
     void requiresTls(host, port, TLS_PROBE_TIMEOUT_MS).then((isRequired) => {
       if (isRequired) this.#reportClosed(TLS_REQUIRED_MESSAGE, new EraftError('ERAFT_TLS', TLS_REQUIRED_MESSAGE));
@@ -164,7 +170,7 @@ export class WebSocketClient implements MessageSink {
   /** Sends a close frame and closes the connection. */
   close(): void {
     this.#suppressEvents = true;
-    if (this.#state === 'open') this.#startClose(CLOSE_NORMAL);
+    if (this.#state === 'open') this.#startClose(CLOSE_CODE.normal);
     else if (this.#state === 'dialling') this.terminate();
   }
 
@@ -223,7 +229,7 @@ export class WebSocketClient implements MessageSink {
 
   /** Implements `MessageSink`. */
   onCloseFrame(code: number | undefined): void {
-    this.#startClose(code ?? CLOSE_NORMAL);
+    this.#startClose(code ?? CLOSE_CODE.normal);
     this.#reportClosed(`the connection was closed (${code ?? 'without a code'})`);
   }
 
