@@ -2,10 +2,10 @@
 //
 // SAFETY: a mirror that is not stale has every write that was acknowledged more than `staleAfterMs` ago.
 // Claim:   the copy has all changes that were committed before `#confirmedAt`.
-// Why:     `#confirmedAt` is read first. A read then waits for the cross-shard transactions that have locked keys of the
-//          range, and a replicated command returns the end of each shard's change log, as ReadIndex does for the Raft
-//          log. `#confirmedAt` is stored only after the copy has all changes up to those ends. A silent watch alone would
-//          prove nothing, because a partitioned replica is silent too.
+// Why:     `#confirmedAt` is read first. A read then waits for the cross-shard transactions that have locked keys of
+//          the range, and a replicated command returns the end of each shard's change log, as ReadIndex does for the
+//          Raft log. `#confirmedAt` is stored only after the copy has all changes up to those ends. A silent watch
+//          alone would prove nothing, because a partitioned replica is silent too.
 // Assumes: the monotonic clock runs while the process is paused.
 // Tested:  test/unit/scenarios/mirror.test.ts
 import { EventEmitter } from 'node:events';
@@ -66,7 +66,7 @@ interface MirrorDeps extends ClientDeps {
   readonly scanner: Scanner;
 }
 
-type RawChange = Change<OwnedBytes, OwnedBytes>;
+type StoredChange = Change<OwnedBytes, OwnedBytes>;
 
 /** The last change of each existing key. */
 class RangeCopy<K, V> {
@@ -80,7 +80,7 @@ class RangeCopy<K, V> {
     this.#codec = codec;
   }
 
-  apply(raw: Extract<RawChange, { type: 'put' | 'delete' }>): Change<K, V> {
+  apply(raw: Extract<StoredChange, { type: 'put' | 'delete' }>): Change<K, V> {
     const id = toLatin1(raw.key);
     const old = this.slots.get(id);
     this.slots.delete(id);
@@ -118,7 +118,7 @@ export class WatchedMirror<K, V> implements Mirror<K, V> {
   readonly #events = new EventEmitter();
   readonly #closed = new AbortController();
   /** The calls of `sync`, each of which waits for a confirmation that starts after it. */
-  readonly #syncCalls = new Map<WaitingCall, () => void>();
+  readonly #syncCalls = new Set<WaitingCall>();
   readonly #syncDeadlines: PendingCalls;
   /** Ends the pause between two confirmations. */
   #idle = new AbortController();
@@ -143,7 +143,7 @@ export class WatchedMirror<K, V> implements Mirror<K, V> {
     this.#timeoutMs = validateTimeout(options.timeoutMs, deps.timeoutMs);
     this.#syncDeadlines = new PendingCalls(deps.keepAliveClock);
     this.#copy = new RangeCopy(codec);
-    this.#state = this.#openingState();
+    this.#state = this.#startOpeningTimer();
   }
 
   static async open<K, V>(deps: MirrorDeps, codec: EntryCodec<K, V>, options: MirrorOptions<K> = {}) {
@@ -185,12 +185,12 @@ export class WatchedMirror<K, V> implements Mirror<K, V> {
     } as const;
     const options = { ...boundsOf(this.#range), ...read, skipCollections: true };
     const problem = 'no replica that has ever caught up has answered';
-    this.#setState(this.#openingState(problem));
+    this.#setState(this.#startOpeningTimer(problem));
     for await (const page of this.#deps.scanner.scan(RAW_ENTRIES, { ...options, keysOnly: false }).pages()) {
       signal.throwIfAborted();
       for (const { key, value, revision } of page) this.#copy.apply({ type: 'put', key, value, revision });
       if (this.#copy.bytes > this.#bytesMax) throw this.#tooLargeError(this.#copy.bytes);
-      this.#setState(this.#openingState(problem));
+      this.#setState(this.#startOpeningTimer(problem));
     }
     const reason = new EraftError('ERAFT_UNAVAILABLE', 'no quorum has confirmed the mirror yet');
     this.#setState({ type: 'reloading', reason });
@@ -200,7 +200,8 @@ export class WatchedMirror<K, V> implements Mirror<K, V> {
   sync(options?: CallOptions): Promise<void> {
     return new Promise((resolve, reject) => {
       validateOptionNames('sync', options, CALL_OPTION_NAMES);
-      const [timeoutMs, signal] = [validateTimeout(options?.timeoutMs, this.#deps.timeoutMs), validateSignal(options)];
+      const timeoutMs = validateTimeout(options?.timeoutMs, this.#deps.timeoutMs);
+      const signal = validateSignal(options);
       if (signal?.aborted) throw abortError(signal, /* outcome */ undefined);
       this.#closed.signal.throwIfAborted();
       const timeoutError = () => {
@@ -209,8 +210,8 @@ export class WatchedMirror<K, V> implements Mirror<K, V> {
         return new EraftError('ERAFT_READ_TIMEOUT', message, { cause });
       };
       const withdraw = (): undefined => void this.#syncCalls.delete(call);
-      const call = new WaitingCall(this.#deps.clock.now() + timeoutMs, reject, withdraw, timeoutError);
-      this.#syncCalls.set(call, resolve);
+      const call = new WaitingCall(this.#deps.clock.now() + timeoutMs, reject, withdraw, timeoutError, resolve);
+      this.#syncCalls.add(call);
       this.#syncDeadlines.add(call, signal);
       this.#idle.abort();
     });
@@ -273,7 +274,8 @@ export class WatchedMirror<K, V> implements Mirror<K, V> {
     this.#setState({ type: 'closed', reason });
   }
 
-  #openingState(problem = 'no keys arrived'): MirrorState {
+  /** Returns the state that owns the timer. Replacing that state cancels it. */
+  #startOpeningTimer(problem = 'no keys arrived'): MirrorState {
     const message = `cannot load the mirror: ${problem} for ${this.#timeoutMs} ms. Check the cluster with eraft status`;
     const fail = (): void => this.#end(new EraftError('ERAFT_UNAVAILABLE', message));
     return { type: 'opening', timer: this.#deps.keepAliveClock.after(this.#timeoutMs, fail) };
@@ -350,7 +352,7 @@ export class WatchedMirror<K, V> implements Mirror<K, V> {
       if (batch.changes.at(-1)?.type === 'ready') {
         this.#confirmedAt = Math.max(this.#confirmedAt, startedAt);
         this.#publish(copy, batch, [{ type: 'reset' }]);
-      } else if (this.#state.type === 'opening') this.#setState(this.#openingState());
+      } else if (this.#state.type === 'opening') this.#setState(this.#startOpeningTimer());
     }
   }
 
@@ -375,20 +377,20 @@ export class WatchedMirror<K, V> implements Mirror<K, V> {
       this.#idle = new AbortController();
       if (this.#syncCalls.size === 0)
         await sleepUnlessAborted(clock, Math.max(dueInMs, intervalMs / 10), this.#idle.signal);
-      const [startedAt, syncCalls] = [clock.now(), [...this.#syncCalls]];
+      const startedAt = clock.now();
+      const syncCalls = [...this.#syncCalls];
       if (this.#state.type === 'following' && (await this.#tryConfirm(startedAt + this.#staleAfterMs - intervalMs)))
         this.#onConfirmed(startedAt, syncCalls);
       else if (this.#syncCalls.size > 0) await sleepUnlessAborted(clock, SYNC_RETRY_MS, signal);
     }
   }
 
-  #onConfirmed(startedAt: number, syncCalls: readonly [WaitingCall, () => void][]): void {
+  #onConfirmed(startedAt: number, syncCalls: readonly WaitingCall[]): void {
     this.#confirmedAt = Math.max(this.#confirmedAt, startedAt);
     this.#reportStaleness();
-    for (const [call, resolve] of syncCalls) {
-      if (!this.#syncCalls.delete(call)) continue;
-      this.#syncDeadlines.settle(call);
-      resolve();
+    for (const call of syncCalls) {
+      this.#syncCalls.delete(call);
+      this.#syncDeadlines.resolve(call, undefined);
     }
   }
 
