@@ -41,7 +41,7 @@ export class Attempt {
   /** The conditions and operations of the commit, once it has been sent. */
   #parts: Command[] = [];
   /** The values that the callback has received through a schema, by `keyText`. */
-  #validatedValues: Map<string, Uint8Array> | undefined;
+  #schemaValues: Map<string, Uint8Array> | undefined;
 
   constructor(backend: TransactionBackend, options: RequestOptions, assertInTime: () => void) {
     this.#backend = backend;
@@ -83,14 +83,15 @@ export class Attempt {
   }
 
   /** Remembers a value that a schema has decoded, because that may have stripped fields from it. */
-  onValidated({ key, value }: StoredEntry): void {
-    this.#validatedValues ??= new Map();
-    this.#validatedValues.set(keyText(key), value);
+  recordSchemaRead({ key, value }: StoredEntry): void {
+    this.#schemaValues ??= new Map();
+    this.#schemaValues.set(keyText(key), value);
   }
 
-  /** Returns the value after the writes so far of a key that was read through a schema. */
-  validatedValueOf(key: Bytes): Uint8Array | undefined {
-    const [read, last] = [this.#validatedValues?.get(keyText(key)), this.#writeSet?.of(key).at(-1)];
+  /** If `key` was read through a schema, returns the value that it has after the writes so far. */
+  schemaValueOf(key: Bytes): Uint8Array | undefined {
+    const read = this.#schemaValues?.get(keyText(key));
+    const last = this.#writeSet?.of(key).at(-1);
     if (read === undefined || last === undefined) return read;
     return last.kind === COMMAND.put ? copyBytes(last.value) : undefined;
   }
@@ -178,6 +179,7 @@ export class Attempt {
     const storedLimit = Math.min(limit + written.length, Number.MAX_SAFE_INTEGER);
     for await (const stored of this.#scanStored(range, reverse, storedLimit)) {
       const key = stored.key.slice(); // The application may modify `stored.key`.
+      // Negative if the next written key precedes `key` in scan order, and zero if they are equal.
       const order = (): number => (written[0] ? compareBytes(written[0].key, key) * (reverse ? -1 : 1) : 1);
       while (order() < 0) yield written.shift() as ScanItem;
       yield { key, stored, writes: order() === 0 ? (written.shift() as ScanItem).writes : NO_WRITES };

@@ -15,7 +15,7 @@ const PAUSE_RATIO = { withOtherWriter: 1, otherwise: 10 };
 /** How long another writer of a key is assumed to be active after it was last noticed. */
 const OTHER_WRITER_MS = 1_000;
 /** How many attempts in a row a transaction makes with one ticket. */
-const TURNS_PER_TICKET = 4;
+const HOLDS_PER_TICKET = 4;
 
 interface KeyQueue {
   holder: QueuePlace | undefined;
@@ -43,7 +43,7 @@ export interface HeldCommit {
 export class QueuePlace {
   ticket: number;
   /** How often it has held its keys. */
-  turnCount = 0;
+  holdCount = 0;
   /** By `keyText`. It only grows. */
   readonly keys = new Set<string>();
   state: { readonly kind: 'outside' | 'holding' } | { readonly kind: 'waiting'; readonly wake: () => void } = {
@@ -85,7 +85,7 @@ export class KeyQueues {
   /** Resolves once `place` holds its earlier keys and `keys`. If it is released before, this never resolves. */
   acquire(place: QueuePlace, keys: readonly string[]): Promise<void> {
     const now = this.#clock.now();
-    if (place.turnCount > 0 && place.turnCount % TURNS_PER_TICKET === 0) place.ticket = this.nextTicket();
+    if (place.holdCount > 0 && place.holdCount % HOLDS_PER_TICKET === 0) place.ticket = this.nextTicket();
     for (const key of keys) place.keys.add(key);
     for (const key of place.keys) {
       const queue = this.#queues.get(key) ?? newQueue(now);
@@ -155,7 +155,7 @@ export class KeyQueues {
       for (const queue of queues) queue.holder = queue.waiters.shift();
       if (next.state.kind === 'waiting') next.state.wake();
       next.state = { kind: 'holding' };
-      next.turnCount++;
+      next.holdCount++;
     }
   }
 

@@ -39,7 +39,7 @@ type Completion<R> = { readonly value: R } | { readonly error: unknown };
 type AttemptResult =
   /** The callback's value or exception is final. */
   | { readonly kind: 'valid'; readonly commit?: HeldCommit }
-  /** Its reads were outdated, or it is not its turn. It waits for its turn on `keys`, or backs off if it knows of none. */
+  /** Its reads were outdated, or it would overtake others. It queues for `keys`, or backs off if there are none. */
   | { readonly kind: 'conflict'; readonly keys: readonly string[] }
   | { readonly kind: 'retryable'; readonly error: EraftError };
 
@@ -76,7 +76,8 @@ export class TransactionRunner {
 
   async #runWithDeadline<R>(callback: Callback<R>, signal: AbortSignal | undefined, timeoutMs: number): Promise<R> {
     const clock = this.#shared.deps.keepAliveClock;
-    const [deadline, expiry] = [clock.now() + timeoutMs, new AbortController()];
+    const deadline = clock.now() + timeoutMs;
+    const expiry = new AbortController();
     // A pending read times out first, because its error explains the delay.
     const timer = clock.after(Math.min(timeoutMs + 1, TIMEOUT_MS_MAX), () => expiry.abort());
     try {
@@ -116,8 +117,10 @@ class RunningTransaction {
   async run<R>(callback: Callback<R>): Promise<R> {
     const { deps, backend, context, queues } = this.#shared;
     for (;;) {
-      const [attempt, startedAt] = [new Attempt(backend, this.#options, this.#assertInTime), this.#now()];
-      const [callbackRun, holdTimer] = [{ isActive: false }, this.#limitHold()];
+      const attempt = new Attempt(backend, this.#options, this.#assertInTime);
+      const startedAt = this.#now();
+      const callbackRun = { isActive: false };
+      const holdTimer = this.#limitHold();
       let completion: Completion<R>;
       let result: AttemptResult;
       try {
@@ -151,7 +154,8 @@ class RunningTransaction {
 
   /** Makes a callback that takes too long release its keys. It continues, and may still commit. */
   #limitHold(): Timer | undefined {
-    const [{ deps, queues }, place] = [this.#shared, this.#place];
+    const { deps, queues } = this.#shared;
+    const place = this.#place;
     if (place?.state.kind !== 'holding') return undefined;
     const holdMs = Math.min(this.#lastStart - this.#now(), HOLD_LIMIT * deps.timeoutMs);
     return deps.keepAliveClock.after(Math.max(0, Math.ceil(holdMs)), () => queues.finish(place));
@@ -205,18 +209,19 @@ class RunningTransaction {
     } else {
       // The conflict of a holder was with another client. A growing delay would favor whichever client won last.
       if (this.#place?.state.kind === 'holding') await this.#waitFor(Math.min(random() * attemptMs, BACKOFF.maxMs));
-      await this.#waitForTurn(result.keys);
+      await this.#waitForKeys(result.keys);
     }
     this.#assertNotAborted();
     this.#assertInTime();
   }
 
   /** Returns when the transaction holds the keys, has been interrupted, or has no time left. */
-  async #waitForTurn(keys: readonly string[]): Promise<void> {
+  async #waitForKeys(keys: readonly string[]): Promise<void> {
     const { queues } = this.#shared;
     const { deadline, timeoutMs, signal } = this.#options;
     this.#place ??= new QueuePlace(this.#ticket);
-    const [place, turn] = [this.#place, queues.acquire(this.#place, keys)];
+    const place = this.#place;
+    const acquired = queues.acquire(place, keys);
     const remainingMs = this.#lastStart - this.#now();
     while (
       place.state.kind === 'waiting' &&
@@ -224,7 +229,7 @@ class RunningTransaction {
       !signal?.aborted &&
       !this.#expiry?.aborted
     ) {
-      await this.#waitFor(this.#lastStart - this.#now(), turn);
+      await this.#waitFor(this.#lastStart - this.#now(), acquired);
       // As in the client's other queues, the default timeout restarts while the queue advances.
       if (deadline === undefined) this.#lastStart = Math.max(this.#lastStart, queues.advancedAt(place) + timeoutMs);
     }
@@ -242,13 +247,15 @@ class RunningTransaction {
   }
 
   async #waitUnlessInterrupted(wait: Promise<void>, cancel: () => void): Promise<void> {
-    await Promise.resolve(this.#interruptible(wait)).catch(() => undefined);
+    await this.#interruptible(wait).catch(() => undefined);
     cancel();
   }
 
   /** Settles like `result`, or rejects as soon as the signal aborts or the deadline passes. */
-  #interruptible<T>(result: T | PromiseLike<T>): T | PromiseLike<T> {
-    return untilAborted(untilAborted(result, this.#options.signal), this.#expiry);
+  #interruptible<T>(result: Promise<T>): Promise<T> {
+    const { signal } = this.#options;
+    const abortable = signal === undefined ? result : unlessAborted(result, signal);
+    return this.#expiry === undefined ? abortable : unlessAborted(abortable, this.#expiry);
   }
 
   #now(): number {
@@ -274,8 +281,4 @@ class RunningTransaction {
         : `other writes changed what it had read in ${formatCount(this.#conflictCount, 'attempt')}`;
     return new EraftError('ERAFT_CONFLICT', `${summary}: ${cause}. Read fewer keys, or use increment for counters`);
   }
-}
-
-function untilAborted<R>(result: R | PromiseLike<R>, signal: AbortSignal | undefined): R | PromiseLike<R> {
-  return signal === undefined ? result : unlessAborted(result, signal);
 }

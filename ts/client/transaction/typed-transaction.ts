@@ -54,12 +54,12 @@ export class TypedTransaction<K, V> implements Transaction<K, V> {
     return this.#read(
       [key],
       options,
-      ([entry]) => entry && this.#codec.decodeValue(this.#track(withValue(entry)).value, entry.key),
+      ([entry]) => entry && this.#codec.decodeValue(this.#track(requireValue(entry)).value, entry.key),
     );
   }
 
   getEntry(key: Input<K>, options?: never): Promise<Entry<K, V> | undefined> {
-    return this.#read([key], options, ([entry]) => entry && this.#codec.decodeEntry(this.#track(withValue(entry))));
+    return this.#read([key], options, ([entry]) => entry && this.#codec.decodeEntry(this.#track(requireValue(entry))));
   }
 
   getMany(keys: readonly Input<K>[], options?: never): Promise<(Entry<K, V> | undefined)[]> {
@@ -80,13 +80,14 @@ export class TypedTransaction<K, V> implements Transaction<K, V> {
       throw wrongType('onInvalid', 'a function', onInvalid);
     validateInteger(limit, 'limit', /* min */ 0);
     const reverse = validateFlag(options.reverse, 'reverse');
-    const [attempt, codec, track] = [this.#attempt, this.#codec, (entry: StoredEntry) => this.#track(entry)];
-    const range = codec.encodeRange(options);
+    const range = this.#codec.encodeRange(options);
+    const attempt = this.#attempt;
+    const decode = (entry: StoredEntry) => this.#codec.decodeEntry(this.#track(entry));
     return {
       async *[Symbol.asyncIterator]() {
         for await (const entry of attempt.scan(range, reverse, limit)) {
           try {
-            yield codec.decodeEntry(track(entry));
+            yield decode(entry);
           } catch (error) {
             if (onInvalid === undefined) throw error;
             onInvalid(error as EraftError);
@@ -100,7 +101,7 @@ export class TypedTransaction<K, V> implements Transaction<K, V> {
     validateOptionNames('a put in a transaction', options, PUT_OPTION_NAMES);
     const storedKey = this.#encodeKey(key);
     const keepsFields = !validateFlag(options?.dropUnknownFields, 'dropUnknownFields') && this.#codec.mayStripFields;
-    const stored = keepsFields ? this.#attempt.validatedValueOf(storedKey) : undefined;
+    const stored = keepsFields ? this.#attempt.schemaValueOf(storedKey) : undefined;
     const bytes = retain(stored ? this.#codec.encodeUpdate(value, stored, storedKey) : this.#codec.encodeValue(value));
     this.#attempt.write(createCommand(COMMAND.put, storedKey, bytes, validateTtl(options), ttlFlags(options)));
   }
@@ -126,9 +127,9 @@ export class TypedTransaction<K, V> implements Transaction<K, V> {
     }
   }
 
-  /** Returns `entry`, whose value the callback is about to receive. */
+  /** Records an entry that a schema is about to decode, so that `put` keeps its stripped fields. Returns it. */
   #track(entry: StoredEntry): StoredEntry {
-    if (this.#codec.mayStripFields && entry.collection === undefined) this.#attempt.onValidated(entry);
+    if (this.#codec.mayStripFields && entry.collection === undefined) this.#attempt.recordSchemaRead(entry);
     return entry;
   }
 
@@ -138,7 +139,7 @@ export class TypedTransaction<K, V> implements Transaction<K, V> {
 }
 
 /** Returns `entry`. @throws ERAFT_WRONG_TYPE if it is a Redis collection, which has no value. */
-function withValue(entry: StoredEntry): StoredEntry {
+function requireValue(entry: StoredEntry): StoredEntry {
   assertNoCollection(entry.key, entry.collection);
   return entry;
 }

@@ -52,7 +52,10 @@ export class WriteSet {
   }
 }
 
-const hasBounds = ({ kind, value }: Command): boolean => kind === COMMAND.increment && value.length > 0;
+/** An increment in a callback transaction has no TTL, so its value holds only its `min` and `max`, if any. */
+function hasBounds({ kind, value }: Command): boolean {
+  return kind === COMMAND.increment && value.length > 0;
+}
 
 function replacesEntry({ kind, flags }: Command): boolean {
   return kind !== COMMAND.increment && (flags & COMMAND_FLAG.keepTtl) === 0;
@@ -83,7 +86,8 @@ function applyWrite(old: StoredEntry | undefined, command: Command): StoredEntry
 
 /** Follows `increment` in native/core/src/store/apply/operations.rs. */
 function incremented(old: StoredEntry | undefined, command: Command<typeof COMMAND.increment>): number {
-  const [{ key, operands }, [min, max]] = [command, incrementBoundsOf(command)];
+  const { key, operands } = command;
+  const [min, max] = incrementBoundsOf(command);
   assertNoCollection(key, old?.collection);
   const text = old === undefined ? '0' : toLatin1(old.value);
   if (!/^(0|-?[1-9]\d{0,18})$/.test(text))
