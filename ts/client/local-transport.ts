@@ -69,9 +69,7 @@ export class LocalTransport implements ClientTransport {
   open(events: TransportEvents): void {
     this.#events = events;
     if (this.#service === undefined || this.#connection !== undefined) return;
-    this.#connection = new LocalConnection(events, this.#sendCapacity);
-    this.#connection.isShared = this.#isShared;
-    this.#connection.user = this.#user;
+    this.#connection = new LocalConnection(events, this.#sendCapacity, this.#isShared, this.#user);
     events.onUp(LOCAL_LIMITS);
   }
 
@@ -146,13 +144,20 @@ export class LocalTransport implements ClientTransport {
  * earlier connection are dropped.
  */
 class LocalConnection {
-  isShared = false;
-  user: string | undefined;
+  readonly isShared: boolean;
+  readonly user: string | undefined;
   alive = true;
   readonly #events: TransportEvents;
   readonly #sendCapacity: (() => SendCapacity) | undefined;
 
-  constructor(events: TransportEvents, sendCapacity: (() => SendCapacity) | undefined) {
+  constructor(
+    events: TransportEvents,
+    sendCapacity: (() => SendCapacity) | undefined,
+    isShared: boolean,
+    user: string | undefined,
+  ) {
+    this.isShared = isShared;
+    this.user = user;
     this.#events = events;
     this.#sendCapacity = sendCapacity;
   }

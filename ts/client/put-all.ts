@@ -102,7 +102,7 @@ class BulkLoad<E extends object> {
     if (this.#failure !== undefined) return false;
     if (typeof entry !== 'object' || entry === null || Array.isArray(entry))
       throw new TypeError(`an entry must be an object with key and value, not ${typeName(entry)}`);
-    if ((entry as { collection?: unknown } | undefined)?.collection !== undefined)
+    if ((entry as { collection?: unknown }).collection !== undefined)
       throw new EraftError('ERAFT_WRONG_TYPE', 'putAll cannot copy a Redis collection; scan with skipCollections');
     validateOptionNames('an entry', entry, ENTRY_FIELDS);
     const index = this.#submittedCount;

@@ -51,7 +51,7 @@ const SHARED_SNAPSHOT_TIMEOUT_MS = 3_000;
  */
 const SEPARATE_SNAPSHOTS_MS = 10_000;
 /** Used in place of a `shardSet` for the snapshot that all waiting calls share. */
-const ALL_SHARDS = '';
+const ALL_SHARDS = 'all';
 const CACHED_KEYS_MAX = 4_096;
 const CACHED_KEY_BYTES_MAX = 256;
 /** The errors after which a round is repeated instead of failing the call. */
@@ -296,9 +296,10 @@ export class CrossShardReads {
         continue;
       }
       this.#backlog.keys -= waiter.read.keys.length;
+      const sharing = waitersByShardSet.get(shardSet);
       if (waiter.read.call.isSettled) waiter.resolve(undefined);
-      // Append to the set's list, or create the list.
-      else if (!waitersByShardSet.get(shardSet)?.push(waiter)) waitersByShardSet.set(shardSet, [waiter]);
+      else if (sharing === undefined) waitersByShardSet.set(shardSet, [waiter]);
+      else sharing.push(waiter);
     }
     for (const [shardSet, waiters] of waitersByShardSet) void this.#serveFromSnapshot(shardSet, waiters);
   }

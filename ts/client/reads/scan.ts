@@ -299,7 +299,9 @@ export class Scanner {
       if (state.readSnapshot !== undefined) releaseReadSnapshot(this.#deps.channel, state.readSnapshot);
       if (explicit === undefined) state.crossShardSnapshot?.close();
       unpinConnection?.();
-      [state.readSnapshot, state.crossShardSnapshot, unpinConnection] = [undefined, undefined, undefined];
+      state.readSnapshot = undefined;
+      state.crossShardSnapshot = undefined;
+      unpinConnection = undefined;
     };
     // Release the snapshot as soon as the signal aborts, because the caller may never request another page. Listen on a
     // derived signal, because Node warns of a leak if many scans add listeners to the caller's signal.
@@ -380,8 +382,7 @@ export class Scanner {
     const lastPageRevision = state.lastPage?.group === shard.group ? state.lastPage.revision : 0;
     const minRevision = Math.max(plan.minRevision, lastPageRevision);
     const { first, end } = intersect(state.range, shard);
-    let generation = 0;
-    const page = await this.#deps.singleRequests.send({
+    return await this.#deps.singleRequests.send({
       frame: encodeScanRequest({ ...plan, minRevision, first, end, limit, pageBytes, snapshot }),
       kind: FRAME.scan,
       responseKind: FRAME.scanPage,
@@ -394,12 +395,8 @@ export class Scanner {
       deadline,
       signal: plan.signal,
       generation: state.readSnapshot?.generation,
-      decode: (body) => {
-        generation = this.#deps.channel.generation;
-        return copyPage(body, limit, snapshot);
-      },
+      decode: (body) => ({ page: copyPage(body, limit, snapshot), shard, generation: this.#deps.channel.generation }),
     });
-    return { page, shard, generation };
   }
 }
 

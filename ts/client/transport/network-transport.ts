@@ -239,8 +239,7 @@ export class NetworkTransport implements ClientTransport {
     }
     this.#cancelLeaderlessTimer();
     // A late answer from another node must not replace the connection to the leader.
-    for (const [slowAddress, socket] of this.#mainSocket === undefined ? [] : this.#slowSockets)
-      if (slowAddress !== address && this.#slowSockets.delete(slowAddress)) socket.close();
+    if (this.#mainSocket !== undefined) this.#closeSlowSocketsExcept(address);
     if (leader.id !== this.#leader?.id || leader.address !== this.#leader.address) {
       const { clock, random } = this.#options;
       if (this.#leader !== undefined)
@@ -249,6 +248,14 @@ export class NetworkTransport implements ClientTransport {
       this.#listener.onLeader(leader);
     }
     this.#switchToLeader();
+  }
+
+  #closeSlowSocketsExcept(keptAddress: string | undefined): void {
+    for (const [address, socket] of this.#slowSockets) {
+      if (address === keptAddress) continue;
+      this.#slowSockets.delete(address);
+      socket.close();
+    }
   }
 
   pinConnection(): () => void {
@@ -323,7 +330,7 @@ export class NetworkTransport implements ClientTransport {
   }
 
   /** Returns the next endpoint in round-robin order. Returns `avoid` only if there is no other. */
-  #nextEndpoint(avoid: string): string {
+  #nextEndpoint(avoid: string | undefined): string {
     const endpoints = this.#endpoints;
     if (endpoints[this.#nextEndpointIndex % endpoints.length] === avoid) this.#nextEndpointIndex++;
     const address = endpoints[this.#nextEndpointIndex % endpoints.length];
@@ -337,7 +344,7 @@ export class NetworkTransport implements ClientTransport {
    *
    * @param lostAddress - The address of the connection that was just lost. Another endpoint is preferred.
    */
-  #dialNext(lostAddress = ''): void {
+  #dialNext(lostAddress?: string): void {
     if (this.#events === undefined || this.#mainSocket !== undefined || this.#diallingSocket !== undefined) return;
     const leader = this.#leader;
     if (this.#round.attempts === 0 && leader !== undefined && isEndpoint(leader.address)) {

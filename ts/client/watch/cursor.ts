@@ -86,14 +86,14 @@ export function decodeCursor(cursor: unknown, range: KeyRange): ShardCursor[] {
   if (!/^[\da-f]{32}$/.test(cluster) || segments.length === 0) throw invalidCursor();
   const matches = segments.map((text) => SHARD_CURSOR_PATTERN.exec(text));
   const shardCursors = matches.map((match, i) => {
-    // Both are NaN if the segment does not match.
-    const [group, position] = [Number(match?.[1]), Number(match?.[2])];
-    if (match === null || group > UINT32_MAX) throw invalidCursor();
+    if (match === null) throw invalidCursor();
+    const group = Number(match[1]);
+    if (group > UINT32_MAX) throw invalidCursor();
     const nextUnsentKey = fromBase64Url(match[4]);
     return {
       cluster,
       group,
-      position,
+      position: Number(match[2]),
       first: fromBase64Url(match[3]),
       // Each shard ends at the first key (capture 3) of the next one.
       end: fromBase64Url(matches[i + 1]?.[3] ?? encodedEnd),
@@ -105,13 +105,8 @@ export function decodeCursor(cursor: unknown, range: KeyRange): ShardCursor[] {
     shardCursors.every(
       ({ first, end }, i) => compareBytes(first, end) < 0 || (end.length === 0 && i === shardCursors.length - 1),
     );
-  if (
-    // The last condition rejects a group that appears twice.
-    !isAscending ||
-    !shardCursors.every(isScanKeyInRange) ||
-    new Set(shardCursors.map(({ group }) => group)).size < shardCursors.length
-  )
-    throw invalidCursor();
+  const hasDistinctGroups = new Set(shardCursors.map(({ group }) => group)).size === shardCursors.length;
+  if (!isAscending || !hasDistinctGroups || !shardCursors.every(isScanKeyInRange)) throw invalidCursor();
   if (!equalBytes(shardCursors[0]?.first ?? EMPTY, range.first) || !equalBytes(fromBase64Url(encodedEnd), range.end))
     throw new RangeError('the cursor belongs to a watch of different keys: pass the same key, prefix or range');
   return shardCursors;

@@ -315,11 +315,14 @@ export class DependencyQueue implements WriteLocation {
   #addTracked(tracked: TrackedWrite): void {
     this.#tracked.push(tracked);
     const ofPipeline = this.#trackedByPipeline.get(tracked.pipeline) ?? { writes: [] };
-    if (ofPipeline.writes.push(tracked) === 1) this.#trackedByPipeline.set(tracked.pipeline, ofPipeline);
+    this.#trackedByPipeline.set(tracked.pipeline, ofPipeline);
+    ofPipeline.writes.push(tracked);
     ofPipeline.ranges = addRanges(ofPipeline.ranges, tracked.ranges);
-    // Append to the key's list, or create the list.
-    for (const hash of tracked.hashes)
-      if (!this.#trackedByKeyHash.get(hash)?.push(tracked)) this.#trackedByKeyHash.set(hash, [tracked]);
+    for (const hash of tracked.hashes) {
+      const ofKey = this.#trackedByKeyHash.get(hash);
+      if (ofKey === undefined) this.#trackedByKeyHash.set(hash, [tracked]);
+      else ofKey.push(tracked);
+    }
   }
 
   /** Stops tracking the writes that have finished, or have returned to this queue. */

@@ -73,14 +73,18 @@ export class RangeDeletion {
     this.#limitLeft -= count;
     this.#hasProgressed = true;
     if (this.#limitLeft === 0) this.remaining = EMPTY_RANGE;
-    else if (isShardDone) [this.remaining, this.#isShardTooLarge] = [this.afterCurrentShard, false];
+    else if (isShardDone) {
+      this.remaining = this.afterCurrentShard;
+      this.#isShardTooLarge = false;
+    }
   }
 
   /** Handles a step that was rejected. Returns true if the deletion continues. */
   retryStep(reason: Rejection): boolean {
     // Without `mayRepeatShard`, later writes may already have been applied.
     if (!this.mayRepeatShard) return false;
-    if (reason !== 'overLimit' || this.#isShardTooLarge) return reason === 'retryLater';
+    if (reason === 'retryLater') return true;
+    if (reason !== 'overLimit' || this.#isShardTooLarge) return false;
     this.#isShardTooLarge = true;
     this.#hasProgressed = true;
     return true;
