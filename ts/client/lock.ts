@@ -27,6 +27,7 @@ import {
   validateSignal,
   validateTimeout,
 } from './options.js';
+import { NEVER } from './queue-progress.js';
 import { resolveRange } from './range.js';
 import { type ChangeLogClient, type ChangePage, isHistoryLost, isTransientError } from './watch/change-log.js';
 
@@ -97,8 +98,8 @@ export class LockClient {
       validateTimeout(options.timeoutMs, shouldWait ? Number.POSITIVE_INFINITY : this.#deps.timeoutMs);
     const signal = validateSignal(options);
     if (signal?.aborted) throw abortError(signal, 'not-applied');
-    const request = this.#createRequest(name, ttlMs, signal);
-    return await request.acquire(copyBytes(value), deadline, shouldWait);
+    const acquisition = this.#startAcquisition(name, ttlMs, signal);
+    return await acquisition.acquire(copyBytes(value), deadline, shouldWait);
   }
 
   /**
@@ -112,9 +113,9 @@ export class LockClient {
     const { value, ttlMs, wait, timeoutMs, signal } = options;
     if (signal.aborted) throw abortError(signal, 'not-applied');
     const startedAt = this.#deps.clock.now();
-    const request = this.#createRequest(name, ttlMs, signal);
-    const { token } = await request.acquire(value, startedAt + timeoutMs, wait);
-    const { id, validUntil } = request.detach();
+    const acquisition = this.#startAcquisition(name, ttlMs, signal);
+    const { token } = await acquisition.acquire(value, startedAt + timeoutMs, wait);
+    const { id, validUntil } = acquisition.detach();
     return { name, id, ttlMs, token, validMs: Math.floor(validUntil - startedAt) };
   }
 
@@ -133,7 +134,7 @@ export class LockClient {
     return (await this.#deps.changeLog.submitCommand(command, this.#deps.clock.now() + timeoutMs)).type === 'done';
   }
 
-  #createRequest(name: Bytes, ttlMs: number, signal: AbortSignal | undefined): LockAcquisition {
+  #startAcquisition(name: Bytes, ttlMs: number, signal: AbortSignal | undefined): LockAcquisition {
     // The id is 16 random bytes. `generateSessionSecret` is used only as a source of 8 random bytes.
     const id = Buffer.concat([
       generateSessionSecret(this.#deps.secretRandom),
@@ -153,14 +154,15 @@ class LockAcquisition {
   readonly #name: Uint8Array;
   readonly #ttlMs: number;
   readonly #id: Uint8Array;
-  /** Aborts when the request is cancelled or the lock is released or lost. Its signal is `Lock.lost`. */
+  /** Aborts when the wait is cancelled or the lock is released or lost. Its signal is `Lock.lost`. */
   readonly #ended = new AbortController();
   readonly #removeAbortListener: () => void;
   readonly #onClose = (): void =>
     void this.#end(
       new EraftError('ERAFT_CLOSED', 'the store was closed, which released its locks', { outcome: 'not-applied' }),
     );
-  #validUntil = 0;
+  /** The time until which the holder may rely on the lock. */
+  #validUntil = NEVER;
   #timers: readonly Timer[] = [];
   #unlockResult: Promise<unknown> | undefined;
   /** Ends the latest wait for the lock. */
@@ -171,7 +173,7 @@ class LockAcquisition {
     this.#name = name;
     this.#ttlMs = ttlMs;
     this.#id = id;
-    this.#removeAbortListener = onAbort(signal, () => void (signal && this.#end(abortError(signal, 'not-applied'))));
+    this.#removeAbortListener = onAbort(signal, () => signal && this.#end(abortError(signal, 'not-applied')));
     this.#deps.lifecycle.addCloseHook(this.#onClose);
     this.#deps.acquisitions.add(this);
   }
@@ -181,12 +183,12 @@ class LockAcquisition {
       return this.#createLock(await this.#waitForGrant(Buffer.concat([this.#id, value]), deadline, shouldWait));
     } catch (error) {
       void this.#end(error, /* hasAcquireFailed */ true);
-      // This is `error`, unless an abort or a close has ended the request earlier.
+      // This is `error`, unless an abort or a close has ended the acquisition earlier.
       throw this.#ended.signal.reason;
     }
   }
 
-  /** Stops renewing the held lock, without releasing it. Throws the abort reason if this request has already ended. */
+  /** Stops renewing the held lock, without releasing it. Throws the abort reason if the acquisition has ended. */
   detach(): { id: Uint8Array; validUntil: number } {
     this.#ended.signal.throwIfAborted();
     this.#removeTimersAndListeners();
@@ -195,7 +197,7 @@ class LockAcquisition {
 
   /** Renews the lock if it is held, and otherwise makes the waiter repeat its request. */
   async renewNow(): Promise<void> {
-    if (this.#validUntil === 0) this.#waitController?.abort();
+    if (this.#validUntil === NEVER) this.#waitController?.abort();
     else await this.#renew().catch((error) => this.#abort(error));
   }
 
@@ -208,7 +210,7 @@ class LockAcquisition {
 
   /**
    * Repeats the lock command until the lock is granted, and returns the fencing token. Each repetition renews this
-   * request's place in the queue.
+   * waiter's place in the queue.
    *
    * If another client has the lock, the command's result is the current end of the change log, from which to wait.
    * A result without a fencing token counts as a late grant.
@@ -249,7 +251,7 @@ class LockAcquisition {
   }
 
   /**
-   * Long-polls the shard's change log until the lock is free for this request, the shard splits, or `deadline` is
+   * Long-polls the shard's change log until the lock is free for this waiter, the shard splits, or `deadline` is
    * reached. The shard tells the first waiter with a change whose key is its id, and which has the holder's
    * token unless the lock is free. That waiter then watches the lock's key, to also see an ordinary delete.
    */
@@ -307,7 +309,7 @@ class LockAcquisition {
 
   /**
    * Restarts the renewal and expiry timers after a successful grant or renewal that was sent at `sentAt`. Throws the
-   * abort reason if this request has already ended.
+   * abort reason if the acquisition has already ended.
    */
   #extendValidity(sentAt: number): void {
     this.#ended.signal.throwIfAborted();
@@ -321,6 +323,7 @@ class LockAcquisition {
     ];
   }
 
+  /** Retries until the renewal is answered, or until the expiry timer aborts it. */
   async #renew(): Promise<void> {
     for (;;) {
       const sentAt = this.#deps.clock.now();
