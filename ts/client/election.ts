@@ -22,7 +22,7 @@ interface ElectionLock {
 type Lead = (leadership: Leadership) => unknown;
 
 export async function runElection(
-  { lifecycle, keepAliveClock, random }: ClientCore,
+  { lifecycle, keepAliveClock, random }: Pick<ClientCore, 'lifecycle' | 'keepAliveClock' | 'random'>,
   election: ElectionLock,
   lead: Lead,
   options: ElectionOptions<unknown> | undefined,

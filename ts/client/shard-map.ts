@@ -25,6 +25,8 @@ import type { ClientCore } from './core.js';
 import { readTimeoutError } from './reads/call.js';
 import { WaitingCall } from './waiting-call.js';
 
+type ShardMapDeps = Pick<ClientCore, 'channel' | 'clock' | 'pending' | 'random' | 'timeoutMs'>;
+
 /** The part of a shard descriptor that routing needs. */
 export interface Shard extends KeyRange {
   readonly group: number;
@@ -41,7 +43,7 @@ const ISOLATION_MS = 10_000;
 
 export class ClientShardMap implements ChannelListener, ResponseHandler {
   readonly responseKind = FRAME.shardMap;
-  readonly #core: ClientCore;
+  readonly #deps: ShardMapDeps;
   readonly #backoff: Backoff;
   readonly #listeners: (() => void)[] = [];
   #map = INITIAL_SHARD_MAP;
@@ -54,11 +56,11 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
   #isFetching = false;
   #lastError: EraftError | undefined;
 
-  constructor(core: ClientCore) {
-    this.#core = core;
+  constructor(deps: ShardMapDeps) {
+    this.#deps = deps;
     // Retry quickly: writes are blocked in the meantime, and a node has the new map almost immediately after it rejects
     // a stale route.
-    this.#backoff = new Backoff(core.clock, core.random, { initialMs: 2, maxMs: 500 });
+    this.#backoff = new Backoff(deps.clock, deps.random, { initialMs: 2, maxMs: 500 });
   }
 
   /** The only shard, or undefined if the map has several. */
@@ -142,11 +144,11 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
         resolve();
         return;
       }
-      const timeoutError = () => readTimeoutError(description, this.#core.channel.causeOfDelay(this.#lastError));
+      const timeoutError = () => readTimeoutError(description, this.#deps.channel.causeOfDelay(this.#lastError));
       const withdraw = (): undefined => void this.#waiters.delete(waiter);
       const waiter = new WaitingCall(deadline, reject, withdraw, timeoutError, resolve);
       this.#waiters.set(waiter, shard);
-      this.#core.pending.add(waiter, signal);
+      this.#deps.pending.add(waiter, signal);
       // `markStale` started a fetch, which an in-process transport may have answered synchronously with an old map. A
       // fetch is retried only while calls are pending, and `waiter` was not pending yet, so fetch again.
       this.refreshIfStale();
@@ -160,7 +162,7 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
 
   /** Fetches the map once, even if no shard is known to be stale. */
   refresh(): void {
-    const { channel, timeoutMs } = this.#core;
+    const { channel, timeoutMs } = this.#deps;
     if (this.#isFetching || this.#backoff.isWaiting || !channel.isUp) return;
     this.#isFetching = true;
     channel.send(encodeShardsRequest(/* requestId */ 0, /* deadlineMs */ 0), FRAME.shards, META_GROUP, timeoutMs, this);
@@ -192,20 +194,20 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
     for (const [waiter, shard] of this.#waiters) {
       if (this.isStale(shard)) continue;
       this.#waiters.delete(waiter);
-      this.#core.pending.resolve(waiter, undefined);
+      this.#deps.pending.resolve(waiter, undefined);
     }
   }
 
   /** Schedules another fetch if a shard is still stale. The responding node may not have learned of the split yet. */
   #retryIfStale(): void {
     this.#isFetching = false;
-    if (this.#staleShards.length > 0 && this.#core.pending.count > 0) this.#backoff.wait(() => this.refreshIfStale());
+    if (this.#staleShards.length > 0 && this.#deps.pending.count > 0) this.#backoff.wait(() => this.refreshIfStale());
     else this.#backoff.reset();
   }
 
   onUp(): void {
     this.#backoff.reset();
-    if (this.#core.pending.count > 0) this.refreshIfStale();
+    if (this.#deps.pending.count > 0) this.refreshIfStale();
   }
 
   onEnded(): void {

@@ -10,6 +10,8 @@ import { type ChannelListener, isNodeFailure, type ResponseHandler } from './cha
 import type { ClientCore } from './core.js';
 import { isRetryableRead, readTimeoutError } from './reads/call.js';
 
+type RequestDeps = Pick<ClientCore, 'channel' | 'clock' | 'pending' | 'random' | 'traceSource'>;
+
 export interface SingleRequestOptions<T> {
   readonly frame: Uint8Array;
   /** The `FRAME` kinds of the request and of the expected response. */
@@ -41,7 +43,7 @@ export interface SingleRequestOptions<T> {
 class SingleRequest<T> extends Call implements ResponseHandler {
   readonly responseKind: number;
   readonly options: SingleRequestOptions<T>;
-  readonly #core: ClientCore;
+  readonly #deps: RequestDeps;
   readonly #backoff: Backoff;
   #lastError: EraftError | undefined;
   /** The id of the last attempt. */
@@ -49,20 +51,20 @@ class SingleRequest<T> extends Call implements ResponseHandler {
   isInFlight = false;
 
   constructor(
-    core: ClientCore,
+    deps: RequestDeps,
     options: SingleRequestOptions<T>,
     resolve: (value: T) => void,
     reject: (error: unknown) => void,
   ) {
     super(options.deadline, reject, resolve);
-    this.#core = core;
+    this.#deps = deps;
     this.options = options;
     this.responseKind = options.responseKind;
-    this.#backoff = new Backoff(core.clock, core.random, { initialMs: 10, maxMs: 500 });
+    this.#backoff = new Backoff(deps.clock, deps.random, { initialMs: 10, maxMs: 500 });
   }
 
   send(): void {
-    const { channel, pending, clock } = this.#core;
+    const { channel, pending, clock } = this.#deps;
     if (this.isSettled || this.isInFlight || !channel.isUp || this.#backoff.isWaiting) return;
     const { generation, frame, kind, group = META_GROUP, neighbor, deadline } = this.options;
     if (generation !== undefined && generation !== channel.generation) {
@@ -83,46 +85,46 @@ class SingleRequest<T> extends Call implements ResponseHandler {
     const value = this.options.decode(body);
     this.isInFlight = false;
     if (this.isSettled) this.options.discard?.(value);
-    else this.#core.pending.resolve(this, value);
+    else this.#deps.pending.resolve(this, value);
   }
 
   onRejected(error: EraftError): void {
     this.isInFlight = false;
     this.#lastError = error;
     if (!isRetryableRead(error) || error.code === this.options.noRetryCode) {
-      this.#core.pending.reject(this, error);
+      this.#deps.pending.reject(this, error);
       return;
     }
     // Disconnect from a failed node, so that the retry can go to another one.
-    if (isNodeFailure(error)) this.#core.channel.fail(error);
+    if (isNodeFailure(error)) this.#deps.channel.fail(error);
     this.#backoff.wait(() => this.send());
   }
 
   /** `resume` resends the request later. */
   onLost(): void {
     this.isInFlight = false;
-    if (this.options.generation !== undefined) this.#core.pending.reject(this, snapshotLost());
+    if (this.options.generation !== undefined) this.#deps.pending.reject(this, snapshotLost());
   }
 
   withdraw(): undefined {
     this.#backoff.cancel();
     const { kind, group = META_GROUP } = this.options;
-    if (kind === FRAME.watch && this.isInFlight) this.#core.channel.cancelWatch(group, this.#requestId);
+    if (kind === FRAME.watch && this.isInFlight) this.#deps.channel.cancelWatch(group, this.#requestId);
     return undefined;
   }
 
   timeoutError(): EraftError {
-    return readTimeoutError(this.options.description, this.#core.channel.causeOfDelay(this.#lastError));
+    return readTimeoutError(this.options.description, this.#deps.channel.causeOfDelay(this.#lastError));
   }
 }
 
 /** Sends unbatched requests, and resends the pending ones after a reconnect. */
 export class SingleRequests implements ChannelListener {
-  readonly #core: ClientCore;
+  readonly #deps: RequestDeps;
   readonly #requests = new Set<SingleRequest<unknown>>();
 
-  constructor(core: ClientCore) {
-    this.#core = core;
+  constructor(deps: RequestDeps) {
+    this.#deps = deps;
   }
 
   /** Sends a request immediately rather than at the end of the event-loop turn, because there is nothing to batch. */
@@ -130,13 +132,13 @@ export class SingleRequests implements ChannelListener {
     let request: SingleRequest<T> | undefined;
     const response = new Promise<T>((resolve, reject) => {
       if (options.signal?.aborted) throw abortError(options.signal, /* write outcome */ undefined);
-      request = new SingleRequest(this.#core, options, resolve, reject);
+      request = new SingleRequest(this.#deps, options, resolve, reject);
       this.#requests.add(request as SingleRequest<unknown>);
-      this.#core.pending.add(request, options.signal);
+      this.#deps.pending.add(request, options.signal);
       request.send();
     });
     const settled = response.finally(() => this.#requests.delete(request as SingleRequest<unknown>));
-    return this.#core.traceSource === undefined ? settled : settled.catch(rethrowWithCallerStack);
+    return this.#deps.traceSource === undefined ? settled : settled.catch(rethrowWithCallerStack);
   }
 
   onUp(): void {
@@ -149,7 +151,7 @@ export class SingleRequests implements ChannelListener {
    */
   onForeignCluster(reason: EraftError): void {
     for (const request of this.#requests) {
-      if (request.options.kind === FRAME.watch) this.#core.pending.reject(request, reason);
+      if (request.options.kind === FRAME.watch) this.#deps.pending.reject(request, reason);
     }
   }
 }

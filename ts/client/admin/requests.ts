@@ -6,6 +6,11 @@ import type { ClientDeps } from '../deps.js';
 import type { CallOptions } from '../key-value.js';
 import { CALL_OPTION_NAMES, validateOptionNames, validateSignal, validateTimeout } from '../options.js';
 
+type AdminDeps = Pick<
+  ClientDeps,
+  'channel' | 'keepAliveClock' | 'lifecycle' | 'random' | 'singleRequests' | 'timeoutMs'
+>;
+
 /** The requests of one administrative call, which share its signal and its deadline. */
 export interface AdminCall {
   /**
@@ -26,9 +31,9 @@ export interface AdminCall {
 }
 
 export class AdminRequests {
-  readonly #deps: ClientDeps;
+  readonly #deps: AdminDeps;
 
-  constructor(deps: ClientDeps) {
+  constructor(deps: AdminDeps) {
     this.#deps = deps;
   }
 

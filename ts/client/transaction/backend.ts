@@ -6,7 +6,7 @@ import { CONSISTENCY } from '../../proto/read-batch.js';
 import { abortError } from '../call.js';
 import { createPromiseWithCallerStack } from '../caller-stack.js';
 import { BYTES_CODEC } from '../codecs.js';
-import type { ClientDeps } from '../deps.js';
+import type { ClientCore } from '../core.js';
 import { EntryCodec, RAW_ENTRIES, type RetainedBytes } from '../entry-codec.js';
 import type { Entry, ScanOptions } from '../key-value.js';
 import { transactCommand } from '../options.js';
@@ -17,6 +17,8 @@ import type { Scanner } from '../reads/scan.js';
 import { COMMIT_DECODER, type CommitResult, WriteCall } from '../writes/call.js';
 import type { WriteRouter } from '../writes/router.js';
 import type { StoredEntry } from './write-set.js';
+
+type BackendDeps = Pick<ClientCore, 'lifecycle' | 'turn'>;
 
 export interface RequestOptions {
   readonly signal: AbortSignal | undefined;
@@ -51,12 +53,12 @@ export class TransactionBackend {
   readonly #writes: WriteRouter;
   readonly #scanner: Scanner;
   readonly #cachedReads: CachedReadBudget | undefined;
-  readonly #deps: ClientDeps;
+  readonly #deps: BackendDeps;
   /** The cached reads of the current microtask and its neighbors, which are delayed together. */
   #delayed: (() => void)[] | undefined;
 
   constructor(
-    deps: ClientDeps,
+    deps: BackendDeps,
     reads: ReadRouter,
     writes: WriteRouter,
     scanner: Scanner,

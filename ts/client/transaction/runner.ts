@@ -17,13 +17,15 @@ import { formatCount } from '../../base/format.js';
 import { invariant } from '../../base/invariant.js';
 import { unlessAborted } from '../abort.js';
 import { abortError } from '../call.js';
-import type { ClientDeps } from '../deps.js';
+import type { ClientCore } from '../core.js';
 import type { CallOptions } from '../key-value.js';
 import { CALL_OPTION_NAMES, TIMEOUT_MS_MAX, validateOptionNames, validateSignal, validateTimeout } from '../options.js';
 import { Attempt } from './attempt.js';
 import type { RequestOptions, TransactionBackend } from './backend.js';
 import { CallbackContext } from './callback-context.js';
 import { type HeldCommit, KeyQueues, QueuePlace } from './key-queues.js';
+
+type RunnerDeps = Pick<ClientCore, 'keepAliveClock' | 'lifecycle' | 'random' | 'timeoutMs'>;
 
 const BACKOFF = { initialMs: 2, maxMs: 500 };
 /** The last part of an explicit timeout, in which no request starts: a commit that times out has an unknown outcome. */
@@ -45,7 +47,7 @@ type AttemptResult =
 
 /** What the transactions of one client share. */
 interface Shared {
-  readonly deps: ClientDeps;
+  readonly deps: RunnerDeps;
   readonly backend: TransactionBackend;
   readonly context: CallbackContext;
   readonly queues: KeyQueues;
@@ -55,7 +57,7 @@ export class TransactionRunner {
   readonly context = new CallbackContext();
   readonly #shared: Shared;
 
-  constructor(deps: ClientDeps, backend: TransactionBackend) {
+  constructor(deps: RunnerDeps, backend: TransactionBackend) {
     this.#shared = { deps, backend, context: this.context, queues: new KeyQueues(deps.keepAliveClock) };
   }
 

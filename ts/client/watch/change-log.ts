@@ -18,6 +18,8 @@ import { RAW_ENTRIES } from '../entry-codec.js';
 import { errorOf, type ResultDecoder, WriteCall } from '../writes/call.js';
 import type { WriteRouter } from '../writes/router.js';
 
+type ChangeLogDeps = Pick<ClientDeps, 'keepAliveClock' | 'lifecycle' | 'random' | 'singleRequests' | 'waitsInQueue'>;
+
 /**
  * One response from a change log. `nextPosition` is where the next request continues, and `endPosition` is the current
  * end of the log. A watch may begin with a scan of the existing keys: `nextUnsentKey` is where that scan continues, or
@@ -37,9 +39,9 @@ const COMMAND_RESULT_DECODER: ResultDecoder = {
 /** Sends the requests that watches and locks have in common. */
 export class ChangeLogClient {
   readonly #writes: WriteRouter;
-  readonly #deps: ClientDeps;
+  readonly #deps: ChangeLogDeps;
 
-  constructor(deps: ClientDeps, writes: WriteRouter) {
+  constructor(deps: ChangeLogDeps, writes: WriteRouter) {
     this.#writes = writes;
     this.#deps = deps;
   }

@@ -19,6 +19,8 @@ import type { ClientDeps } from '../deps.js';
 import { type ChangeLogClient, type ChangePage, isTransientError } from './change-log.js';
 import { firstKeyOf, type ShardCursor, splitShardCursor } from './cursor.js';
 
+type PollerDeps = Pick<ClientDeps, 'clock' | 'lifecycle' | 'random' | 'shardMap'>;
+
 /** A bit mask of the kinds of change that a watch reports. */
 export const WATCHED_KINDS = (1 << CHANGE.put) | (1 << CHANGE.delete);
 /** How long a request waits for a change. Jitter makes it up to twice as long. */
@@ -39,9 +41,9 @@ export interface WatchStep {
 
 export class ChangePoller {
   readonly #changeLog: ChangeLogClient;
-  readonly #deps: ClientDeps;
+  readonly #deps: PollerDeps;
 
-  constructor(deps: ClientDeps, changeLog: ChangeLogClient) {
+  constructor(deps: PollerDeps, changeLog: ChangeLogClient) {
     this.#changeLog = changeLog;
     this.#deps = deps;
   }

@@ -5,7 +5,7 @@ import { CHANGE, type RawChange } from '../../proto/change-frames.js';
 import { onAbort } from '../abort.js';
 import { abortError } from '../call.js';
 import { rethrowWithCallerStack } from '../caller-stack.js';
-import type { ClientDeps } from '../deps.js';
+import type { ClientCore } from '../core.js';
 import { createEntry } from '../entry.js';
 import type { EntryCodec } from '../entry-codec.js';
 import type { Change, ChangeBatch, Watch, WatchOptions } from '../key-value.js';
@@ -14,6 +14,8 @@ import { BOUNDS, resolveRange } from '../range.js';
 import { isHistoryLost, isTransientError } from './change-log.js';
 import { decodeCursor, encodeCursor, firstKeyOf, type ShardCursor } from './cursor.js';
 import { type ChangePoller, WATCHED_KINDS } from './poller.js';
+
+type WatcherDeps = Pick<ClientCore, 'clock' | 'lifecycle' | 'timeoutMs'>;
 
 const OPTION_NAMES = ['key', ...BOUNDS, 'initial', 'cursor', ...CALL_OPTION_NAMES];
 
@@ -34,9 +36,9 @@ type StartedWatch = readonly [plan: WatchPlan, shardCursors: readonly ShardCurso
 
 export class Watcher {
   readonly #poller: ChangePoller;
-  readonly #deps: ClientDeps;
+  readonly #deps: WatcherDeps;
 
-  constructor(deps: ClientDeps, poller: ChangePoller) {
+  constructor(deps: WatcherDeps, poller: ChangePoller) {
     this.#poller = poller;
     this.#deps = deps;
   }
