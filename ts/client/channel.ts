@@ -1,8 +1,7 @@
 // Sends requests over a transport and matches responses to them by request id.
 import { EraftError } from '../base/errors.js';
 import { NumberMap } from '../base/number-map.js';
-import type { TransportLimits } from '../proto/connection-frames.js';
-import { decodeError, decodeLeader } from '../proto/connection-frames.js';
+import { decodeError, decodeLeader, type TransportLimits } from '../proto/connection-frames.js';
 import {
   encodeFrame,
   FRAME,
@@ -79,6 +78,7 @@ export class Channel implements TransportEvents {
   /**
    * @param limits - Used until the transport connects and reports the node's limits.
    * @param onException - Receives the exceptions of handlers and listeners, which would otherwise reach the socket.
+   * @param attemptTimeoutMs - The longest time that a node may take for a request other than a long poll.
    */
   constructor(
     transport: ClientTransport,

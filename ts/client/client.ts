@@ -10,7 +10,7 @@ import { type ClientTlsOptions, validateClientTlsOptions } from '../tls/options.
 import { KeyValueClient } from './key-value-client.js';
 import { assertOptionsObject, validateInteger, validateTimeout } from './options.js';
 import { parseEndpoints } from './transport/endpoints.js';
-import { NetworkTransport } from './transport/network-transport.js';
+import { type ConnectionListener, NetworkTransport } from './transport/network-transport.js';
 import { type Dial, dialWebSocket, withToken } from './transport/node-socket.js';
 
 /** Options for {@link Client.connect}. */
@@ -278,7 +278,7 @@ export class Client extends KeyValueClient {
 }
 
 /** Turns the transport's notifications into the client's public state and events. */
-class ConnectionTracker {
+class ConnectionTracker implements ConnectionListener {
   readonly events = new EventEmitter();
   state: ClientState = 'connecting';
   /** The cluster id. Empty until the first handshake. */
@@ -299,7 +299,7 @@ class ConnectionTracker {
     this.setState('connecting');
   }
 
-  /** Called when the cluster has been replaced by another one. */
+  /** Called when the cluster has been replaced by another one, or an assertion of the client has failed. */
   onEnded(): void {
     this.setState('closed');
   }

@@ -30,6 +30,7 @@ export const JSON_CODEC: Codec<unknown> & { readonly unorderedFormat: string } =
 /** Like `JSON.parse`, but throws where it would round an integer, such as a 64-bit id that another language wrote. */
 function parseExactly(text: string): unknown {
   const value = JSON.parse(text);
+  // Every integer of up to 15 digits is exact. The loop matches whole strings too, in order to skip their digits.
   if (!/(?:^|[\s,:[])-?\d{16}/.test(text)) return value;
   for (const [token] of text.matchAll(/"[^"\\]*(?:\\.[^"\\]*)*"|\d[\d.eE+-]*/g)) {
     if (/^\d{16,}$/.test(token) && String(Number(token)) !== token)

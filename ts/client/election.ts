@@ -21,6 +21,7 @@ interface ElectionLock {
 
 type Lead = (leadership: Leadership) => unknown;
 
+/** Resolves when `lead` has returned while it still led, the signal has aborted, or the client closes. */
 export async function runElection(
   { lifecycle, keepAliveClock, random }: Pick<ClientCore, 'lifecycle' | 'keepAliveClock' | 'random'>,
   election: ElectionLock,
@@ -99,6 +100,7 @@ async function leadWhileHeld(
     if (!isInterrupted()) await lead(leadership);
     if (isInterrupted()) return 'interrupted';
     // The callback may have returned because a fenced write failed, before a renewal has noticed the loss.
+    // If the holder cannot be read, the lock counts as held, because it has not been lost by the clock.
     const holder = await election.holder(stopped).catch(() => lock);
     return holder?.token === lock.token ? 'finished' : 'interrupted';
   } catch (error) {

@@ -89,6 +89,7 @@ export class EntryCodec<K, V> {
   #encodeBound(name: (typeof BOUNDS)[number], bound: unknown): KeyRange {
     const key = this.#addNamespace(encode(this.#keys, bound, name));
     const range = resolveRange({ [name]: key });
+    // A tuple also stands for its *extensions*, the tuples that start with its elements; see `Bound`.
     const coversExtensions = name === 'prefix' || ((name === 'lte' || name === 'gt') && Array.isArray(bound));
     // A key of the maximum length has no extensions.
     const end =

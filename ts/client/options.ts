@@ -146,6 +146,7 @@ export function incrementCommand(key: Bytes, by: number, options?: IncrementBoun
 
 /** Returns the least and the greatest result that an increment command allows. */
 export function incrementBoundsOf({ value }: Command): [min: number, max: number] {
+  // The value holds 64-bit integers: `min` and `max` if there are bounds, and then the TTL if there is one.
   if (value.length < 16) return [Number.MIN_SAFE_INTEGER, Number.MAX_SAFE_INTEGER];
   const bytes = Buffer.from(value);
   return [Number(bytes.readBigInt64LE(0)), Number(bytes.readBigInt64LE(8))];

@@ -137,6 +137,7 @@ class BulkLoad<E extends object> {
     this.#notify();
   }
 
+  /** Resumes reading once there is capacity, and ends the load once nothing is pending or left to read. */
   #notify(): void {
     if (2 * this.#pendingCount > this.#window.entries || 2 * this.#pendingBytes > this.#window.bytes) return;
     if (this.#pendingCount > 0 && this.#backlog.isHalfFull) return;

@@ -22,6 +22,7 @@ export class QueueProgress {
     const history = this.#history;
     const last = history.at(-1);
     if (last !== undefined && last.turn < turn && now - last.at < RESOLUTION_MS) return;
+    // This response is newer than those to calls of the same or later turns, and also counts for them.
     while ((history.at(-1)?.turn ?? NEVER) >= turn) history.pop();
     if (history.push({ turn, at: now }) > HISTORY_MAX) history.shift();
   }

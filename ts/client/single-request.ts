@@ -138,6 +138,7 @@ export class SingleRequests implements ChannelListener {
       request.send();
     });
     const settled = response.finally(() => this.#requests.delete(request as SingleRequest<unknown>));
+    // Without a trace source the caller is a listener, which reports no stacks.
     return this.#deps.traceSource === undefined ? settled : settled.catch(rethrowWithCallerStack);
   }
 

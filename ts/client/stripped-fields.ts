@@ -1,6 +1,6 @@
-// Keeps the fields of a stored JSON value that a schema does not know, when the value is overwritten. Typically, a newer
-// version of the application has added them. Three values are involved: `stored`; `seen`, which is what the schema makes
-// of it; and `next`, which replaces it.
+// Keeps the fields of a stored JSON value that a schema does not know, when the value is overwritten. Typically, a
+// newer version of the application has added them. Three values are involved: `stored`; `seen`, which is what the
+// schema makes of it; and `next`, which replaces it.
 import { isDeepStrictEqual } from 'node:util';
 
 type JsonObject = Readonly<Record<string, unknown>>;
@@ -36,6 +36,7 @@ export function keepStrippedFields(stored: string, next: string, normalize: (tex
   throw cannotKeep('the stored value has fields that the schema removes, and keeping them would change the new value');
 }
 
+/** Returns `next` with the fields that `stored` has and `seen` lacks. `path` is their location, for errors. */
 function merge(stored: unknown, seen: unknown, next: unknown, path: string, rounded: ReadonlySet<unknown>): unknown {
   if (isObject(stored) && isObject(seen) && isObject(next)) {
     const fields = new Map(Object.entries(next));
@@ -48,6 +49,7 @@ function merge(stored: unknown, seen: unknown, next: unknown, path: string, roun
     return Object.fromEntries(fields);
   }
   if (!Array.isArray(stored) || !Array.isArray(seen) || !Array.isArray(next) || !hasStripped(stored, seen)) return next;
+  // Elements have no identity, so their fields can be kept only if the array is unchanged or was appended to.
   if (isDeepStrictEqual(next.slice(0, seen.length), seen)) {
     // If the schema has changed values, it may have sorted or filtered the elements, so their positions prove nothing.
     const kept = hasChangedValues(stored, seen)
@@ -73,7 +75,7 @@ function hasChangedValues(stored: unknown, seen: unknown): boolean {
   return Object.keys(stored).some((name) => Object.hasOwn(seen, name) && hasChangedValues(stored[name], seen[name]));
 }
 
-/** Returns what `JSON.parse` makes of the numbers that no double can hold. The codec has already refused long integers. */
+/** Returns what `JSON.parse` makes of the numbers that no double can hold. The codec has refused long integers. */
 function roundedNumbersOf(json: string): Set<number> {
   const digitsOf = (number: string): string => number.replace(/e.*|\D/gi, '').replace(/^0+|0+$/g, '');
   const isRounded = (number: string): boolean =>

@@ -101,7 +101,7 @@ import { RangeDeletion } from './writes/range-deletion.js';
 import type { WriteRouter } from './writes/router.js';
 import { conditionCommand, keyConditionCommand, operationCommand } from './writes/transact-commands.js';
 
-/** What the methods of a handle delegate to. A store shares these with the handles that its `as()` method returns. */
+/** What the methods of a handle delegate to. All handles of one store or client share these. */
 export interface KeyValueServices extends ClientDeps {
   readonly reads: ReadRouter;
   /** Serves point reads synchronously from the memory of a node in this process. Undefined for a network client. */
@@ -191,6 +191,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   async count(options?: CountOptions<K>): Promise<number> {
     validateOptionNames('count', options, [...BOUNDS, 'snapshot', ...READ_OPTION_NAMES]);
     let count = 0;
+    // A key that the handle cannot decode is counted too.
     const onInvalid = (): void => void count++;
     // Unlike a copy, this keeps inherited options, without which the range would be wider.
     const scanOptions = Object.create(options ?? null, { keysOnly: { value: true }, onInvalid: { value: onInvalid } });
@@ -236,7 +237,8 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     try {
       if (resultKind !== 'value' && this.#tryCachedEntries(resolve, resultKind, resultKeys, mode)) return;
     } catch (error) {
-      reject(error); // The stack of an exception would have no room left for the caller.
+      // The stack of `error` has only the decoder's frames. Unlike a throw, `reject` gives it the caller's stack.
+      reject(error);
       return;
     }
     const call = new ReadCall(deadline, resolve, reject, resultKind, this.#codec, resultKeys, keys.length);
@@ -483,7 +485,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     return this.#services.waitsInQueue && options?.timeoutMs === undefined ? this.#services.timeoutMs : undefined;
   }
 
-  // Locks, status and closing.
+  // Locks, further handles and status.
 
   lock(name: Input<K>, options?: LockOptions<V>): Promise<Lock> {
     return traced(this.#services.traceSource, 'lock', name, async () => {

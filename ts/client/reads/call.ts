@@ -42,7 +42,11 @@ export class ReadCall extends Call {
     return readTimeoutError('the read', this.location?.lastError);
   }
 
-  /** Consumes this call's entries from the response and returns its result. @throws ERAFT_DECODE_FAILED, ERAFT_WRONG_TYPE */
+  /**
+   * Consumes this call's entries from the response and returns its result.
+   *
+   * @throws ERAFT_DECODE_FAILED or ERAFT_WRONG_TYPE
+   */
   decodeResult(entries: EntryReader): unknown {
     if (this.resultKind === 'entries')
       return this.keys.map((key) => (entries.next() ? this.#decodeEntry(entries, key) : undefined));

@@ -39,7 +39,10 @@ export interface UnbatchedRead {
   readonly params: ReadParams;
 }
 
-/** A read stays parked in the node after its caller has left, so the callers' own limits do not bound these. */
+/**
+ * The most reads that are *isolated*: sent in a batch of their own (see `KeyValueClientOptions.isolatesReads`). A read
+ * keeps waiting in the node after its caller has left, so the callers' own limits do not bound their number.
+ */
 export const ISOLATED_READS_MAX = 512;
 
 /** The unsent reads of all groups: their size and its limits, and a pool of encoding buffers. */
@@ -382,6 +385,7 @@ export class ReadPipeline extends Pipeline implements CallLocation {
       if (i % Math.ceil(reads.length / 8) === 0) this.#startBatch(batch.shard, params);
       this.enqueue(batch.shard, call, keys, params);
     }
+    // New reads must not join the last of these batches.
     this.#startBatch(batch.shard, params);
   }
 }

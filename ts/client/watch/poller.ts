@@ -190,6 +190,7 @@ export class ChangePoller {
     }
   }
 
+  /** A failed assertion must stop the whole client, which an exception in the generator alone would not do. */
   #assertOnePollEach({ length }: readonly ShardCursor[], { size }: PageBuffer): void {
     try {
       invariant(size === length, 'each shard cursor has one request or unconsumed page: cursors, polls', length, size);

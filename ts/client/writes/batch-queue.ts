@@ -45,7 +45,7 @@ export function unbatchWrites(frame: Buffer, calls: readonly WriteCall[]): Unbat
 }
 
 /**
- * The calls and encoded commands of one batch, before a write session (pipeline.ts) gives it a sequence number. The
+ * The calls and encoded commands of one batch, before a write session (session.ts) gives it a sequence number. The
  * commands are in a scratch buffer while the batch is open, and in a frame once it is sealed.
  */
 export class QueuedBatch implements WriteLocation {

@@ -70,7 +70,7 @@ export class WriteCall extends Call {
     return !this.isSettled || this.location?.mayStillApply === true;
   }
 
-  /** Returns the value with which to settle a waiting write that must no longer be sent. */
+  /** Returns the result of a write that must no longer be sent, or undefined. Redis requests override this. */
   resultIfObsolete(): unknown {
     return undefined;
   }
@@ -124,7 +124,7 @@ function wrongTypeError(subject: string): EraftError {
   return new EraftError('ERAFT_WRONG_TYPE', message);
 }
 
-/** Returns the error for a result that `operation` does not have if it succeeds. */
+/** Returns the error for a rejected command or an unexpected result. `operation` names the call in the message. */
 export function errorOf(result: CommandResult, operation: string): EraftError {
   const subject = result.type === 'operationRejected' ? `operation ${result.index} of the transaction` : operation;
   switch (rejectionOf(result)) {

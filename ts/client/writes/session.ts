@@ -56,7 +56,7 @@ export class SessionBatch implements ResponseHandler, WriteLocation {
    * Only moves forward, and may skip `in-doubt`:
    * - `unproposed`: every copy that has ended was rejected as not applied. Another may be in flight.
    * - `in-doubt`: a copy was lost or failed with an unknown outcome, so it may be in the Raft log now or later.
-   * - `removed`: it has left its session, and is never sent again. A late response matters only if it is ERAFT_FORBIDDEN.
+   * - `removed`: it has left its session, and is never sent again. Of late responses, only ERAFT_FORBIDDEN matters.
    */
   state: 'unproposed' | 'in-doubt' | 'removed' = 'unproposed';
   /** The callbacks of `recall` for the last copy. */
