@@ -7,6 +7,8 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
+import { SupervisedNode } from '../../../ts/cli/cluster/supervised-node.js';
+import { EXIT } from '../../../ts/cli/exit.js';
 import type { ClusterStatus } from '../../../ts/client.js';
 import { CLI_PATH, type CliResult, cleanEnvironment, eraft } from '../../support/cli.js';
 import { goldenFile } from '../../support/golden.js';
@@ -238,4 +240,27 @@ test('serve without peers accepts writes, and exits with 0 on SIGTERM', async ()
   child.kill('SIGTERM');
   const [code] = (await once(child, 'exit')) as [number];
   assert.equal(code, 0, log);
+});
+
+/** Supervises `program` in place of Node.js, until it has failed to start. */
+function superviseFailing(program: string, environment = {}): Promise<{ exitCode: number; lines: string[] }> {
+  const ports = { clientPort: 0, peerPort: 0, redisPort: undefined };
+  const plan = { id: 1, dataDir, ...ports, peers: '', memoryBytes: 0, logLevel: 'warn' };
+  const { execPath } = process;
+  const lines: string[] = [];
+  return new Promise((resolve) => {
+    process.execPath = program;
+    new SupervisedNode(plan, environment, {
+      onLogLine: (_, text) => lines.push(text),
+      onRestart: () => assert.fail('the node must not be restarted'),
+      onStartupFailure: (_, exitCode) => resolve({ exitCode, lines }),
+    }).start();
+    process.execPath = execPath;
+  });
+}
+
+test('a supervised process that cannot be spawned is reported as a startup failure', async () => {
+  const { exitCode, lines } = await superviseFailing(join(tempDir, 'missing'));
+  assert.equal(exitCode, EXIT.environment);
+  assertMentions(lines.join('\n'), 'ENOENT');
 });

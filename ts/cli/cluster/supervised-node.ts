@@ -4,7 +4,9 @@ import { once } from 'node:events';
 import { createInterface } from 'node:readline';
 import { Backoff } from '../../base/backoff.js';
 import { systemClock } from '../../base/clock.js';
+import { errorMessage } from '../../base/errors.js';
 import { packageFile } from '../../base/package-files.js';
+import { EXIT } from '../exit.js';
 
 const CLI_ENTRY_PATH = packageFile('cli/main.js');
 /** The line that a supervised node prints to stdout once it is serving. Its log goes to stderr. */
@@ -39,8 +41,10 @@ export interface SupervisorEvents {
   onStartupFailure(id: number, exitCode: number): void;
 }
 
+type ProcessExit = [code: number | null, signal: NodeJS.Signals | null];
+
 export class SupervisedNode {
-  readonly plan: NodePlan;
+  readonly #plan: NodePlan;
   readonly #events: SupervisorEvents;
   readonly #environment: Readonly<Record<string, string | undefined>>;
   #child: ChildProcess | undefined;
@@ -59,32 +63,34 @@ export class SupervisedNode {
   });
 
   constructor(plan: NodePlan, environment: Readonly<Record<string, string | undefined>>, events: SupervisorEvents) {
-    this.plan = plan;
+    this.#plan = plan;
     this.#environment = environment;
     this.#events = events;
   }
 
   start(): void {
-    const { id, dataDir, clientPort, peerPort, redisPort, peers, readLeaseMs, memoryBytes, logLevel } = this.plan;
     const startedAt = performance.now();
-    const child = spawn(
-      process.execPath,
-      [
-        ...[CLI_ENTRY_PATH, 'serve', '--until-input-ends', '--id', String(id), '--dir', dataDir, '--peers', peers],
-        ...['--listen', `127.0.0.1:${clientPort}`, '--peer-listen', `127.0.0.1:${peerPort}`],
-        ...(redisPort === undefined ? [] : ['--redis-listen', `127.0.0.1:${redisPort}`]),
-        ...(readLeaseMs === undefined ? [] : ['--read-lease-ms', String(readLeaseMs)]),
-        ...['--memory-bytes', String(memoryBytes), '--log-level', logLevel, '--log-format', 'text'],
-      ],
-      // The child is detached so that Ctrl-C reaches only the supervisor, which then stops the nodes gracefully. If the
-      // supervisor dies, the stdin pipe closes, and that stops the node.
-      { stdio: ['pipe', 'pipe', 'pipe'], detached: true, env: withoutPerNodeOptions(this.#environment) },
+    this.#exitHandled = this.#runProcess().then(
+      ([code, signal]) => this.#onExit(code, signal, startedAt),
+      (error: unknown) => {
+        this.#events.onLogLine(this.#plan.id, `cannot start the process: ${errorMessage(error)}`);
+        this.#onExit(EXIT.environment, null, startedAt);
+      },
     );
+  }
+
+  /** Resolves when the process has exited and its output has been read. Rejects if it cannot be started. */
+  async #runProcess(): Promise<ProcessExit> {
+    // The child is detached so that Ctrl-C reaches only the supervisor, which then stops the nodes gracefully. If the
+    // supervisor dies, the stdin pipe closes, and that stops the node.
+    const options = { detached: true, env: withoutPerNodeOptions(this.#environment) };
+    const child = spawn(process.execPath, serveArguments(this.#plan), options);
     this.#child = child;
+    await once(child, 'spawn'); // A child that could not be started may have no streams.
     child.stdin.on('error', () => undefined); // ignore EPIPE: the child may have exited
     createInterface({ input: child.stdout }).on('line', (text) => this.#onStdoutLine(text));
-    createInterface({ input: child.stderr }).on('line', (text) => this.#events.onLogLine(id, text));
-    this.#exitHandled = this.#handleExit(child, startedAt);
+    createInterface({ input: child.stderr }).on('line', (text) => this.#events.onLogLine(this.#plan.id, text));
+    return (await once(child, 'close')) as ProcessExit;
   }
 
   #onStdoutLine(text: string): void {
@@ -93,11 +99,10 @@ export class SupervisedNode {
     this.#resolveServing();
   }
 
-  async #handleExit(child: ChildProcess, startedAt: number): Promise<void> {
-    const [code, signal] = (await once(child, 'close')) as [number | null, NodeJS.Signals | null];
+  #onExit(code: number | null, signal: NodeJS.Signals | null, startedAt: number): void {
     this.#child = undefined;
     if (this.#stopping) return;
-    const { id } = this.plan;
+    const { id } = this.#plan;
     if (!this.#hasServed && code !== null && code !== 0) {
       this.#events.onStartupFailure(id, code);
       return;
@@ -123,6 +128,17 @@ export class SupervisedNode {
     clearTimeout(timer);
     return !killed;
   }
+}
+
+function serveArguments(plan: NodePlan): string[] {
+  const { id, dataDir, clientPort, peerPort, redisPort, peers, readLeaseMs, memoryBytes, logLevel } = plan;
+  return [
+    ...[CLI_ENTRY_PATH, 'serve', '--until-input-ends', '--id', String(id), '--dir', dataDir, '--peers', peers],
+    ...['--listen', `127.0.0.1:${clientPort}`, '--peer-listen', `127.0.0.1:${peerPort}`],
+    ...(redisPort === undefined ? [] : ['--redis-listen', `127.0.0.1:${redisPort}`]),
+    ...(readLeaseMs === undefined ? [] : ['--read-lease-ms', String(readLeaseMs)]),
+    ...['--memory-bytes', String(memoryBytes), '--log-level', logLevel, '--log-format', 'text'],
+  ];
 }
 
 /**
