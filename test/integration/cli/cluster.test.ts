@@ -11,6 +11,7 @@ import { SupervisedNode } from '../../../ts/cli/cluster/supervised-node.js';
 import { EXIT } from '../../../ts/cli/exit.js';
 import type { ClusterStatus } from '../../../ts/client.js';
 import { CLI_PATH, type CliResult, cleanEnvironment, eraft } from '../../support/cli.js';
+import { withTempDir } from '../../support/directories.js';
 import { goldenFile } from '../../support/golden.js';
 import { assertMentions, firstLine, lastLine, maskNumbers, numbersIn } from '../../support/messages.js';
 import { Supervisor } from './supervisor.js';
@@ -264,3 +265,12 @@ test('a supervised process that cannot be spawned is reported as a startup failu
   assert.equal(exitCode, EXIT.environment);
   assertMentions(lines.join('\n'), 'ENOENT');
 });
+
+test('a supervised process inherits shared options, but no Redis addresses', () =>
+  withTempDir(async (dir) => {
+    const program = join(dir, 'print-environment');
+    writeFileSync(program, '#!/bin/sh\nset >&2\nexit 1\n', { mode: 0o700 });
+    const environment = { ERAFT_AUTH: 'true', ERAFT_REDIS_LISTEN: 'a:1', ERAFT_REDIS_ADVERTISE: 'a:1' };
+    const { lines } = await superviseFailing(program, environment);
+    assert.deepEqual(lines.join('\n').match(/^ERAFT_\w+/gm), ['ERAFT_AUTH']);
+  }));

@@ -16,7 +16,7 @@ const RESTART_BACKOFF = { initialMs: 500, maxMs: 15_000 };
 const BACKOFF_RESET_MS = 30_000;
 /** Longer than the node's own shutdown deadline (`STOP_TIMEOUT_MS` in serve/node-process.ts). */
 const KILL_AFTER_MS = 35_000;
-const PER_NODE_VARIABLE = /^ERAFT_(ID|DIR|PEERS|LISTEN|PEER_LISTEN|ADVERTISE|TLS.*)$/;
+const PER_NODE_VARIABLE = /^ERAFT_(ID|DIR|PEERS|LISTEN|PEER_LISTEN|ADVERTISE|REDIS_LISTEN|REDIS_ADVERTISE|TLS.*)$/;
 
 /** The command-line settings of one node. */
 export interface NodePlan {
