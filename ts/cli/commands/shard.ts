@@ -22,7 +22,7 @@ interface ShardFlags extends ClientFlags, KeyFlags {
 function underReplicationWarning({ id, nodes, pinned }: ShardInfo): string[] {
   if (!pinned || nodes.length > 2) return [];
   return [
-    `eraft: shard ${id} will be unavailable whenever node ${nodes.join(' or ')} is down: move it to three nodes, or run eraft shard release\n`,
+    `eraft: shard ${id} will be unavailable whenever node ${nodes.join(' or ')} is down: move it to three nodes, or run eraft shard release ${id}\n`,
   ];
 }
 
