@@ -47,6 +47,15 @@ transferTest(
   },
 );
 
+transferTest('the JSON output of a scan with a tuple key can be imported', async ({ store, run, dump }) => {
+  assert.equal((await run(['put', '--tuple-key', 'order/["ada", 2]', 'v'])).code, EXIT.ok);
+  const expected = await dump();
+  const { stdout } = await run(['scan', '--json']);
+  await store.deleteRange({ gte: '' });
+  assert.equal((await run(['import', '-'], stdout)).code, EXIT.ok);
+  assert.deepEqual(await dump(), expected);
+});
+
 transferTest('a bad line is reported with its number, and the import resumes there', async ({ store, run, dump }) => {
   const badLines = [
     ...['{"key":', 'null', '[]', '{"key":"b"}', '{"key":"b","value":1}', '{"key":"b","value":"\\ud800"}'],

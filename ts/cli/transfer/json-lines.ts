@@ -10,6 +10,8 @@ export const FORMAT = 'eraft-export-1';
 /** Enough for the largest entry, even if each of its bytes is escaped as six characters. */
 const LINE_BYTES_MAX = 8 * MiB;
 const NEWLINE = 0x0a;
+/** `revision` and `tuple` are ignored, so that the output of `eraft scan --json` can be imported. */
+const ENTRY_FIELDS = ['key', 'value', 'ttlMs', 'revision', 'tuple'];
 const PART_FIELDS = ['key', 'collection', 'part', 'more', 'elements', 'ttlMs'];
 
 export interface Header {
@@ -92,9 +94,8 @@ export function parseLine(text: string): Line {
 }
 
 function parseEntry(line: Record<string, unknown>): PutEntry {
-  // `revision` is ignored, so that the output of `eraft scan --json` can be imported.
   for (const name in line)
-    if (name !== 'key' && name !== 'value' && name !== 'ttlMs' && name !== 'revision')
+    if (!ENTRY_FIELDS.includes(name))
       throw new SyntaxError(`it has the field ${JSON.stringify(name.slice(0, 40))}; use "key", "value" and "ttlMs"`);
   const key = parseBytes(line.key, 'key');
   const value = parseBytes(line.value, 'value');
