@@ -10,7 +10,7 @@ import {
   type RangeFlags,
   rangeFromOptions,
   rejectUnsetBound,
-  tupleKeyOption,
+  hexKeyOption, tupleKeyOption,
 } from './key-options.js';
 import { countKeys } from './reads.js';
 
@@ -82,7 +82,7 @@ export function addDeleteCommand(program: CliCommand): void {
     .option('--all', 'delete every key')
     .option('-y, --yes', 'delete a range without asking; required without a terminal')
     .option('--json', 'print JSON')
-    .option('--hex-key', 'parse key arguments as hexadecimal')
+    .addOption(hexKeyOption('key arguments'))
     .addOption(tupleKeyOption())
     .run(remove);
 }

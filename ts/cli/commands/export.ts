@@ -15,7 +15,7 @@ import {
   explainForbiddenRange,
   type KeyPrefixFlags,
   prefixFromOptions,
-  tupleKeyOption,
+  hexKeyOption, tupleKeyOption,
 } from './key-options.js';
 
 /** Long enough for an export to outlast an election. */
@@ -111,7 +111,7 @@ export function addExportCommand(program: CliCommand): void {
   addPrefixFlag(addClientFlags(program.command('export'), TIMEOUT_MS))
     .argument('[file]', 'the output file; by default, standard output')
     .description('write the keys, values and TTLs of one snapshot as JSON Lines')
-    .option('--hex-key', 'parse the prefix as hexadecimal')
+    .addOption(hexKeyOption('the prefix'))
     .addOption(tupleKeyOption())
     .option('-f, --force', 'overwrite the file if it exists')
     .option('--resume', 'continue an interrupted export; the remaining keys come from a newer snapshot')

@@ -15,7 +15,7 @@ import { showProgress } from '../transfer/progress.js';
 import type { ImportSource } from '../transfer/source.js';
 import { resolveSourceServer, type SourceServerFlags } from '../transfer/source-server.js';
 import { addClientFlags, type ClientFlags, resolveTimeout, withClient } from './client-options.js';
-import { addPrefixFlag, type KeyPrefixFlags, prefixFromOptions, tupleKeyOption } from './key-options.js';
+import { addPrefixFlag, type KeyPrefixFlags, prefixFromOptions, hexKeyOption, tupleKeyOption } from './key-options.js';
 
 /** Long enough for an import to outlast an election or a write stall. */
 const TIMEOUT_MS = 30_000;
@@ -124,7 +124,7 @@ export function addImportCommand(program: CliCommand): void {
   addPrefixFlag(addClientFlags(program.command('import'), TIMEOUT_MS))
     .argument('<source>', "a file, '-' for standard input, or a redis://, rediss://, etcd:// or etcds:// URL")
     .description('store the keys of a JSON Lines file, of Redis or of etcd')
-    .option('--hex-key', 'parse the prefix as hexadecimal')
+    .addOption(hexKeyOption('the prefix'))
     .addOption(tupleKeyOption())
     .option('--overwrite', 'import into a range that has keys, and replace those that the source has too')
     .option('--resume <position>', 'continue at a position that an earlier import of the same source printed')

@@ -13,6 +13,11 @@ export interface KeyFlags {
   readonly tupleKey?: boolean;
 }
 
+/** @param subject - What the help text calls the command's key arguments. */
+export function hexKeyOption(subject: string): Option {
+  return new Option('--hex-key', `parse ${subject} as hexadecimal`);
+}
+
 export function tupleKeyOption(): Option {
   return new Option('--tuple-key', 'parse keys as tuples after any namespace, as in order/["ada", 2]').conflicts(
     'hexKey',

@@ -19,7 +19,7 @@ import type { Io } from '../io.js';
 import { ProcessGroup } from '../process-group.js';
 import { exitStatusOfSignal, stopSignals } from '../signals.js';
 import { addClientFlags, type ClientFlags, withClient } from './client-options.js';
-import { type KeyFlags, keyFromArgument, tupleKeyOption } from './key-options.js';
+import { hexKeyOption, type KeyFlags, keyFromArgument, tupleKeyOption } from './key-options.js';
 import { integerArgument } from './number-options.js';
 
 interface LockFlags extends ClientFlags, KeyFlags {
@@ -147,7 +147,7 @@ export function addLockCommand(program: CliCommand): void {
     .option('--ttl-ms <ms>', 'the lock is lost after this many milliseconds without a renewal', '10000')
     .option('--wait-ms <ms>', 'give up with exit code 4 after this long; 0 does not wait (default: no limit)')
     .option('--value <value>', "the value of the lock's key while it is held, such as a host name")
-    .option('--hex-key', 'parse the name as hexadecimal')
+    .addOption(hexKeyOption('the name'))
     .addOption(tupleKeyOption())
     .addHelpText('after', HELP_FOOTER)
     .run(lock);

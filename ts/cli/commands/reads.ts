@@ -17,7 +17,7 @@ import {
   keyFromArgument,
   type RangeFlags,
   rangeFromOptions,
-  tupleKeyOption,
+  hexKeyOption, tupleKeyOption,
 } from './key-options.js';
 import { integerArgument } from './number-options.js';
 import { type EncodingFlags, outputEncodingFromOptions } from './value-options.js';
@@ -69,7 +69,7 @@ function addReadFlags(command: CliCommand): CliCommand {
     .option('--hex', 'print bytes in hexadecimal')
     .option('--base64', 'print bytes as base64')
     .option('--json', 'print JSON, including the revision and the remaining TTL')
-    .option('--hex-key', 'parse key arguments as hexadecimal')
+    .addOption(hexKeyOption('key arguments'))
     .addOption(tupleKeyOption());
 }
 
@@ -179,7 +179,7 @@ export function addReadCommands(program: CliCommand): void {
     .option(...CONSISTENCY_FLAG)
     .option('--snapshot', 'count the keys of one point-in-time snapshot')
     .option('--json', 'print JSON')
-    .option('--hex-key', 'parse key arguments as hexadecimal')
+    .addOption(hexKeyOption('key arguments'))
     .addOption(tupleKeyOption())
     .run(count);
 }

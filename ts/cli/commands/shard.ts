@@ -10,7 +10,7 @@ import { CLUSTER_CHANGE_TIMEOUT_MS, runClusterChange } from '../progress.js';
 import { formatShardTable } from '../shard-table.js';
 import { addRebuildCommand } from './check.js';
 import { addClientCommand, type ClientFlags, DEFAULT_TIMEOUT_MS, FORCE_FLAG } from './client-options.js';
-import { type KeyFlags, keyFromArgument, tupleKeyOption } from './key-options.js';
+import { type KeyFlags, keyFromArgument, hexKeyOption, tupleKeyOption } from './key-options.js';
 import { idArgument, integerArgument } from './number-options.js';
 
 interface ShardFlags extends ClientFlags, KeyFlags {
@@ -77,7 +77,7 @@ export function addShardCommand(program: CliCommand): void {
     'show the earlier shard configuration with this number',
   );
   addSubcommand('split <key>', 'split a shard so that a new shard starts at this key', split)
-    .option('--hex-key', 'parse the key as hexadecimal')
+    .addOption(hexKeyOption('the key'))
     .addOption(tupleKeyOption())
     .option(...FORCE_FLAG);
   addSubcommand('move <shard> <nodes...>', 'move a shard to these nodes and pin it there', move).option(...FORCE_FLAG);

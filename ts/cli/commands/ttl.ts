@@ -4,7 +4,7 @@ import { parseDuration } from '../duration.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, writeResultLine } from '../io.js';
 import { addClientFlags, type ClientFlags, withClient } from './client-options.js';
-import { type KeyFlags, keyFromArgument, tupleKeyOption } from './key-options.js';
+import { hexKeyOption, type KeyFlags, keyFromArgument, tupleKeyOption } from './key-options.js';
 import { reportMissingKey } from './reads.js';
 
 interface TtlFlags extends ClientFlags, KeyFlags {}
@@ -37,7 +37,7 @@ export function addTtlCommand(program: CliCommand): void {
     .argument('[duration]', "the new time to live, such as 500ms, 60s, 5m, 2h or 7d; 'never' removes it")
     .description('print, set or remove the time to live of a key; exit code 4 if it does not exist')
     .option('--json', 'print JSON')
-    .option('--hex-key', 'parse the key as hexadecimal')
+    .addOption(hexKeyOption('the key'))
     .addOption(tupleKeyOption())
     .run(ttl);
 }

@@ -16,7 +16,7 @@ import {
   keyFromArgument,
   type RangeFlags,
   rangeFromOptions,
-  tupleKeyOption,
+  hexKeyOption, tupleKeyOption,
 } from './key-options.js';
 import { type EncodingFlags, outputEncodingFromOptions } from './value-options.js';
 
@@ -93,7 +93,7 @@ export function addWatchCommand(program: CliCommand): void {
     .option('--hex', 'print bytes in hexadecimal')
     .option('--base64', 'print bytes as base64')
     .option('--json', 'print a line of JSON for each batch of changes, with revisions, TTLs and the cursor')
-    .option('--hex-key', 'parse key arguments as hexadecimal')
+    .addOption(hexKeyOption('key arguments'))
     .addOption(tupleKeyOption())
     .run(watch);
 }

@@ -7,7 +7,7 @@ import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, writeResultLine } from '../io.js';
 import { Option } from '../libraries/commander.js';
 import { addClientFlags, type ClientFlags, withClient } from './client-options.js';
-import { type KeyFlags, keyFromArgument, tupleKeyOption } from './key-options.js';
+import { hexKeyOption, type KeyFlags, keyFromArgument, tupleKeyOption } from './key-options.js';
 import { integerArgument } from './number-options.js';
 import { entryToJson } from './reads.js';
 import { readValue } from './value-options.js';
@@ -92,7 +92,7 @@ async function compareAndSwap(keyText: string, value: string | undefined, flags:
 function addWriteFlags(command: CliCommand): CliCommand {
   return addClientFlags(command)
     .option('--json', 'print JSON')
-    .option('--hex-key', 'parse the key as hexadecimal')
+    .addOption(hexKeyOption('the key'))
     .addOption(tupleKeyOption());
 }
 
