@@ -6,13 +6,14 @@ import { type Io, prompt, write, writeResultLine } from '../io.js';
 import { addClientFlags, type ClientFlags, resolveEndpoints, withClient } from './client-options.js';
 import {
   addRangeFlags,
+  explainForbiddenRange,
+  hexKeyOption,
   keyFromArgument,
   type RangeFlags,
   rangeFromOptions,
   rejectUnsetBound,
-  hexKeyOption, tupleKeyOption,
+  tupleKeyOption,
 } from './key-options.js';
-import { countKeys } from './reads.js';
 
 interface DeleteFlags extends ClientFlags, RangeFlags {
   readonly all?: boolean;
@@ -54,7 +55,9 @@ async function deleteRange(flags: DeleteFlags, io: Io): Promise<ExitCode> {
   }
   return withClient(flags, io, async (client) => {
     if (flags.yes !== true) {
-      const count = await countKeys(client, flags);
+      const count = await client.count(rangeFromOptions(flags)).catch((error: unknown) => {
+        throw explainForbiddenRange(error, flags);
+      });
       if (count === 0) return reportDeleted({ count }, flags, io);
       const bounds = boundsOf(flags).map(([flag, value]) => `${flag} ${JSON.stringify(value)}`);
       const keys = `${formatCount(count, 'key')} (${bounds.join(' ') || 'ALL keys'})`;

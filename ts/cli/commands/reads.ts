@@ -144,19 +144,11 @@ async function scan(flags: ScanFlags, io: Io): Promise<void> {
   });
 }
 
-/** Counts the keys of a range by scanning them without their values. */
-export async function countKeys(client: KeyValue, flags: ScanFlags): Promise<number> {
-  let total = 0;
-  try {
-    for await (const keys of client.scan({ ...parseScanOptions(flags), keysOnly: true }).pages()) total += keys.length;
-  } catch (error) {
-    throw explainForbiddenRange(error, flags);
-  }
-  return total;
-}
-
 async function count(flags: ScanFlags, io: Io): Promise<void> {
-  const total = await withClient(flags, io, (client) => countKeys(client, flags));
+  const options = { ...parseReadOptions(flags), ...rangeFromOptions(flags), snapshot: flags.snapshot === true };
+  const total = await withClient(flags, io, (client) => client.count(options)).catch((error: unknown) => {
+    throw explainForbiddenRange(error, flags);
+  });
   await writeResultLine(io, flags, { count: total }, String(total));
 }
 
