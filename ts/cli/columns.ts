@@ -3,6 +3,8 @@ import { isUtf8 } from 'node:buffer';
 import { formatTupleKey } from '../base/tuple-text.js';
 import { escapeControls, escapeInvalidUtf8, type Io } from './io.js';
 
+export type OutputEncoding = 'text' | 'hex' | 'base64';
+
 const EXACT_FORMATS = 'For the exact bytes, use --json, --hex or --base64';
 const NOTICES = {
   tuple: 'tuple keys are shown as arrays. To pass one to a command, add --tuple-key',
@@ -12,10 +14,10 @@ const NOTICES = {
 
 export class ColumnFormatter {
   readonly #io: Io;
-  readonly #encoding: 'text' | 'hex' | 'base64';
+  readonly #encoding: OutputEncoding;
   readonly #givenNotices = new Set<string>();
 
-  constructor(io: Io, encoding: 'text' | 'hex' | 'base64') {
+  constructor(io: Io, encoding: OutputEncoding) {
     this.#io = io;
     this.#encoding = encoding;
   }
@@ -35,6 +37,7 @@ export class ColumnFormatter {
     return text;
   }
 
+  /** Keeps newlines and tabs, for a value that is printed by itself. */
   text(bytes: Uint8Array): string {
     if (!isUtf8(bytes)) this.#notify(NOTICES.binary);
     return escapeInvalidUtf8(bytes);

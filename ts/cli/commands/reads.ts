@@ -13,11 +13,12 @@ import { addClientFlags, type ClientFlags, withClient } from './client-options.j
 import {
   addRangeFlags,
   explainForbiddenRange,
+  hexKeyOption,
   type KeyFlags,
   keyFromArgument,
   type RangeFlags,
   rangeFromOptions,
-  hexKeyOption, tupleKeyOption,
+  tupleKeyOption,
 } from './key-options.js';
 import { integerArgument } from './number-options.js';
 import { type EncodingFlags, outputEncodingFromOptions } from './value-options.js';
@@ -57,6 +58,8 @@ export function entryToJson({ key, value, revision, ttlMs, collection }: BinaryE
   };
 }
 
+const formatJsonEntry = (entry: BinaryEntry): string => `${JSON.stringify(entryToJson(entry))}\n`;
+
 export async function reportMissingKey(keyText: string, flags: KeyFlags, io: Io): Promise<ExitCode> {
   const hint = !flags.tupleKey && parseTupleKey(keyText) ? '. If it is a tuple, add --tuple-key' : '';
   await write(io.stderr, `eraft: the key ${JSON.stringify(keyText)} does not exist${hint}\n`);
@@ -89,7 +92,7 @@ async function get(keyText: string, flags: ReadFlags, io: Io): Promise<ExitCode>
   const entry = await withClient(flags, io, (client) => client.getEntry(key, options));
   if (entry === undefined) return reportMissingKey(keyText, flags, io);
   if (encoding === 'json') {
-    await write(io.stdout, `${JSON.stringify(entryToJson(entry))}\n`);
+    await write(io.stdout, formatJsonEntry(entry));
   } else if (encoding === 'text') {
     await write(io.stdout, io.stdout.isTTY ? `${new ColumnFormatter(io, encoding).text(entry.value)}\n` : entry.value);
   } else {
@@ -107,12 +110,12 @@ function parseScanOptions(flags: ScanFlags): ScanOptions {
   return options;
 }
 
-/** Returns a function that prints one line per entry: the key, a tab and the value. */
+/** Returns a function that prints one line per entry: JSON, or the key, a tab and the value. */
 function entryPrinter(flags: ScanFlags, io: Io): (entries: readonly BinaryEntry[]) => Promise<boolean> {
   const encoding = outputEncodingFromOptions(flags);
-  const columns = encoding === 'json' ? undefined : new ColumnFormatter(io, encoding);
+  if (encoding === 'json') return (entries) => write(io.stdout, entries.map(formatJsonEntry).join(''));
+  const columns = new ColumnFormatter(io, encoding);
   const formatEntry = (entry: BinaryEntry): string => {
-    if (columns === undefined) return `${JSON.stringify(entryToJson(entry))}\n`;
     const key = columns.key(entry.key);
     if (entry.value === undefined) return `${key}\n`;
     return `${key}\t${entry.collection ? `(${entry.collection})` : columns.value(entry.value)}\n`;

@@ -1,10 +1,9 @@
 // Reads the value of a write, and chooses the encoding in which keys and values are printed.
 import { readFileSync } from 'node:fs';
 import { buffer } from 'node:stream/consumers';
+import type { OutputEncoding } from '../columns.js';
 import { UsageError } from '../exit.js';
 import type { Io } from '../io.js';
-
-export type OutputEncoding = 'text' | 'hex' | 'base64';
 
 export interface EncodingFlags {
   readonly hex?: boolean;
@@ -13,8 +12,8 @@ export interface EncodingFlags {
 }
 
 /** @throws UsageError if more than one encoding flag is set. */
-export function outputEncodingFromOptions({ hex, base64, json }: EncodingFlags): OutputEncoding | 'json' {
-  const chosen = [hex && 'hex', base64 && 'base64', json && 'json'].filter((name) => typeof name === 'string');
+export function outputEncodingFromOptions(flags: EncodingFlags): OutputEncoding | 'json' {
+  const chosen = (['hex', 'base64', 'json'] as const).filter((name) => flags[name]);
   if (chosen.length > 1) {
     throw new UsageError(
       `--${chosen.join(' and --')} cannot be combined`,
@@ -22,7 +21,7 @@ export function outputEncodingFromOptions({ hex, base64, json }: EncodingFlags):
       'remove all but one of these flags',
     );
   }
-  return (chosen[0] as 'hex' | 'base64' | 'json' | undefined) ?? 'text';
+  return chosen[0] ?? 'text';
 }
 
 /** Reads a value from the argument, from standard input (if the argument is `-`), or from a file. */

@@ -13,10 +13,11 @@ import { addClientFlags, type ClientFlags, withClient } from './client-options.j
 import {
   addRangeFlags,
   explainForbiddenRange,
+  hexKeyOption,
   keyFromArgument,
   type RangeFlags,
   rangeFromOptions,
-  hexKeyOption, tupleKeyOption,
+  tupleKeyOption,
 } from './key-options.js';
 import { type EncodingFlags, outputEncodingFromOptions } from './value-options.js';
 
@@ -53,36 +54,35 @@ function reportOutages(client: Client, { stderr }: Io): void {
 
 async function watch(key: string | undefined, flags: WatchFlags, io: Io): Promise<void> {
   const encoding = outputEncodingFromOptions(flags);
-  const columns = encoding === 'json' ? undefined : new ColumnFormatter(io, encoding);
+  const formatBatch = encoding === 'json' ? formatJsonBatch : textBatchFormatter(new ColumnFormatter(io, encoding));
   const options: WatchOptions = { ...rangeFromOptions(flags), initial: flags.initial, cursor: flags.cursor };
   if (key !== undefined) options.key = keyFromArgument(key, flags);
   await withClient(flags, io, async (client) => {
     reportOutages(client, io);
     try {
       for await (const batch of client.watch(options).batches())
-        if (!(await writeHighlighted(io, flags, formatBatch(batch, columns), HIGHLIGHTS))) return;
+        if (!(await writeHighlighted(io, flags, formatBatch(batch), HIGHLIGHTS))) return;
     } catch (error) {
       throw asUsageError(key === undefined ? explainForbiddenRange(error, flags) : error, 'watch');
     }
   });
 }
 
-/** Formats the batch as JSON if `columns` is undefined. */
-function formatBatch(
-  { changes, cursor }: ChangeBatch<Uint8Array, Uint8Array>,
-  columns: ColumnFormatter | undefined,
-): string {
+function formatJsonBatch({ changes, cursor }: ChangeBatch<Uint8Array, Uint8Array>): string {
   const toJson = (change: Change<Uint8Array, Uint8Array>) => ({
     ...changeToJson(change),
     tuple: 'key' in change ? formatTupleKey(change.key) : undefined,
   });
-  if (columns === undefined) return `${JSON.stringify({ changes: changes.map(toJson), cursor })}\n`;
+  return `${JSON.stringify({ changes: changes.map(toJson), cursor })}\n`;
+}
+
+function textBatchFormatter(columns: ColumnFormatter): (batch: ChangeBatch<Uint8Array, Uint8Array>) => string {
   const formatChange = (change: Change<Uint8Array, Uint8Array>): string => {
     if (change.type === 'delete') return `delete\t${columns.key(change.key)}\n`;
     if (change.type !== 'put') return `${change.type}\n`;
     return `put\t${columns.key(change.key)}\t${change.collection ? `(${change.collection})` : columns.value(change.value)}\n`;
   };
-  return changes.map(formatChange).join('');
+  return ({ changes }) => changes.map(formatChange).join('');
 }
 
 export function addWatchCommand(program: CliCommand): void {
