@@ -1,6 +1,7 @@
 // Runs a local development cluster: starts one process per node, supervises them, and stops them together.
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { EraftError } from '../../base/errors.js';
 import { formatBytes, formatCount } from '../../base/format.js';
 import { MiB } from '../../base/limits.js';
@@ -63,18 +64,10 @@ export async function runCluster(options: LocalClusterOptions, io: Io): Promise<
   let reason: StopReason;
   try {
     for (const node of nodes) node.start();
-    const allServing = Promise.all(nodes.map((node) => node.serving));
-    const leader = await Promise.race([
-      allServing.then(() => waitForLeader(resolveToken({}, io), plans, printLine, cancellation.signal)),
-      stopRequested,
-    ]);
-    // A race yields the leader's id or the shard count, which are numbers, unless a `StopReason` arrives first.
-    if (typeof leader === 'number') {
-      savePorts(options.dataDir, plans);
-      const split = () => splitStore(endpointsOf(plans), options.shards, resolveToken({}, io), printLine);
-      const shards = options.shards === 1 ? 1 : await Promise.race([split(), stopRequested]);
-      if (typeof shards === 'number') await write(io.stdout, startupBanner(options, plans, leader, shards));
-    }
+    const announced = Promise.all(nodes.map((node) => node.serving)).then(() =>
+      prepareAndAnnounce(options, plans, io, printLine, cancellation.signal),
+    );
+    await Promise.race([announced, stopRequested]);
     reason = await stopRequested;
     if ('signal' in reason) printLine('eraft: stopping the nodes');
   } finally {
@@ -84,6 +77,22 @@ export async function runCluster(options: LocalClusterOptions, io: Io): Promise<
   if ('startupExitCode' in reason) return reason.startupExitCode;
   printLine('eraft: stopped; the data is kept');
   return stoppedCleanly.every(Boolean) ? EXIT.ok : EXIT.failure;
+}
+
+/** Waits for a leader, creates the shards and prints the banner. After a cancellation, it starts no further step. */
+async function prepareAndAnnounce(
+  options: LocalClusterOptions,
+  plans: readonly NodePlan[],
+  io: Io,
+  printLine: (text: string) => void,
+  cancellation: AbortSignal,
+): Promise<void> {
+  const token = resolveToken({}, io);
+  const leader = await waitForLeader(token, plans, printLine, cancellation);
+  if (leader === undefined || cancellation.aborted) return;
+  savePorts(options.dataDir, plans);
+  const shards = options.shards === 1 ? 1 : await splitStore(endpointsOf(plans), options.shards, token, printLine);
+  if (!cancellation.aborted) await write(io.stdout, startupBanner(options, plans, leader, shards));
 }
 
 async function planNodes(options: LocalClusterOptions): Promise<NodePlan[]> {
@@ -133,11 +142,10 @@ function memoryBytesPerNode(totalBytes: number | undefined, nodeCount: number): 
 function resolveNodeCount(options: LocalClusterOptions, existingCount: number | undefined): number {
   const { dataDir, clientPortBase, peerPortBase, nodes = existingCount ?? NODES_DEFAULT } = options;
   if (existingCount !== undefined && existingCount !== nodes) {
-    const advice = `omit --nodes, or specify an empty directory with --dir`;
     throw new UsageError(
       `cannot start ${formatCount(nodes, 'node')}`,
       `${dataDir} contains the data of a cluster of ${formatCount(existingCount, 'node')}`,
-      advice,
+      'omit --nodes, or specify an empty directory with --dir',
     );
   }
   if (clientPortBase !== 0 && peerPortBase !== 0 && Math.abs(clientPortBase - peerPortBase) < nodes) {
@@ -183,7 +191,7 @@ async function waitForLeader(
       lastNoticeAt = performance.now();
       printLine('eraft: still waiting for a leader');
     }
-    await new Promise((resolve) => setTimeout(resolve, LEADER_POLL_MS));
+    await sleep(LEADER_POLL_MS);
   }
   return undefined;
 }
