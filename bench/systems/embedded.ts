@@ -1,6 +1,6 @@
 // Applications that embed eraft, each in a worker process.
 import { join } from 'node:path';
-import { choosePorts } from '../../ts/cli/cluster/ports.js';
+import { findFreePorts } from '../../ts/cli/cluster/ports.js';
 import type { StoreOptions } from '../../ts/index.js';
 import { type Build, importLibrary } from '../lib/builds.js';
 import { startWorker } from '../lib/worker.js';
@@ -23,7 +23,7 @@ export async function openStore(build: Build, options: StoreOptions, data: DataS
 /** Returns the options of a standalone store, or those of each member of a new cluster. */
 export async function optionsOfStores(workspace: Workspace, count: number): Promise<StoreOptions[]> {
   const { dir } = workspace.child();
-  const peers = Object.fromEntries((await choosePorts(0, count)).map((port, i) => [i + 1, `127.0.0.1:${port}`]));
+  const peers = Object.fromEntries((await findFreePorts(count)).map((port, i) => [i + 1, `127.0.0.1:${port}`]));
   return Object.keys(peers).map((id) => ({ dir: join(dir, id), ...(count > 1 && { id: Number(id), peers }) }));
 }
 

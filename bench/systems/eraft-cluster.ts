@@ -1,7 +1,7 @@
 // A local eraft cluster in which each node is an `eraft serve` process, as in production.
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { choosePorts } from '../../ts/cli/cluster/ports.js';
+import { findFreePorts } from '../../ts/cli/cluster/ports.js';
 import { httpGet } from '../../ts/cli/http-get.js';
 import type { Client } from '../../ts/client.js';
 import type { ClusterStatus } from '../../ts/proto/status.js';
@@ -65,7 +65,7 @@ export class EraftCluster {
 
   /** Starts the nodes and waits for a leader. */
   static async start(context: ClusterContext, options: ClusterOptions): Promise<EraftCluster> {
-    const addresses = (await choosePorts(0, 2 * options.nodes)).map((port) => `127.0.0.1:${port}`);
+    const addresses = (await findFreePorts(2 * options.nodes)).map((port) => `127.0.0.1:${port}`);
     const cluster = new EraftCluster(context, options, addresses);
     await Promise.all(cluster.nodes.map((node) => cluster.startNode(node)));
     await cluster.leader();

@@ -2,7 +2,7 @@
 // compaction is off.
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { choosePorts } from '../../ts/cli/cluster/ports.js';
+import { findFreePorts } from '../../ts/cli/cluster/ports.js';
 import { ROOT } from '../lib/builds.js';
 import { cachedBuild, fingerprintOf } from '../lib/cache.js';
 import { BenchError } from '../lib/errors.js';
@@ -57,7 +57,7 @@ export class EtcdCluster {
     const { workspace, versions } = context;
     const server = await etcdProgram('server', context);
     versions.etcd = /^etcd Version: (\S+)/m.exec(await workspace.run(server, ['--version']))?.[1] ?? 'unknown';
-    const ports = await choosePorts(0, 2 * MEMBERS);
+    const ports = await findFreePorts(2 * MEMBERS);
     const endpoints = ports.slice(0, MEMBERS).map((port) => `127.0.0.1:${port}`);
     const peers = ports.slice(MEMBERS).map((port) => `http://127.0.0.1:${port}`);
     const initialCluster = peers.map((url, i) => `member-${i + 1}=${url}`).join(',');

@@ -1,5 +1,5 @@
 // Servers that speak the Redis protocol, and load on them from `valkey-benchmark`.
-import { choosePorts } from '../../ts/cli/cluster/ports.js';
+import { findFreePorts } from '../../ts/cli/cluster/ports.js';
 import { BenchError } from '../lib/errors.js';
 import { requireProgram } from '../lib/programs.js';
 import type { Roles } from '../lib/usage.js';
@@ -22,7 +22,7 @@ export async function startCompetitor(
 ): Promise<RedisServer> {
   const program = await requireProgram(name === 'Valkey' ? 'valkey-server' : 'redis-server', workspace);
   versions[name] = /\bv=(\S+)/.exec(await workspace.run(program, ['--version']))?.[1] ?? 'unknown';
-  const [port = 0] = await choosePorts(0, 1);
+  const [port = 0] = await findFreePorts(1);
   const durability = { save: '', appendonly: 'yes', appendfsync: 'always', 'auto-aof-rewrite-percentage': 0 };
   const settings = { bind: '127.0.0.1', port, dir: workspace.child().dir, ...durability };
   const flags = Object.entries(settings).flatMap(([flag, value]) => [`--${flag}`, String(value)]);

@@ -11,7 +11,7 @@ import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { escapeForTerminal, type Io, write } from '../io.js';
 import { openLogWriter } from '../log-writer.js';
 import { stopSignals } from '../signals.js';
-import { choosePorts } from './ports.js';
+import { findFreePorts } from './ports.js';
 import { splitStore } from './split.js';
 import { type NodePlan, SupervisedNode, type SupervisorEvents } from './supervised-node.js';
 
@@ -104,13 +104,13 @@ async function planNodes(options: LocalClusterOptions): Promise<NodePlan[]> {
   } catch (error) {
     throw new EraftError('ERAFT_IO', `cannot use the data directory ${options.dataDir}`, { cause: error });
   }
-  const freePorts = await choosePorts(0, 3 * nodeCount); // separate calls could return duplicates
-  const portsFrom = async (base: number, saved: number[] | undefined): Promise<number[]> =>
-    base === 0 ? (saved ?? freePorts.splice(0, nodeCount)) : choosePorts(base, nodeCount);
-  const clientPorts = await portsFrom(options.clientPortBase, savedPorts?.client);
-  const peerPorts = await portsFrom(options.peerPortBase, savedPorts?.peer);
+  const freePorts = await findFreePorts(3 * nodeCount); // separate calls could return duplicates
+  const portsFrom = (base: number, saved: number[] | undefined): number[] =>
+    base === 0 ? (saved ?? freePorts.splice(0, nodeCount)) : Array.from({ length: nodeCount }, (_, i) => base + i);
+  const clientPorts = portsFrom(options.clientPortBase, savedPorts?.client);
+  const peerPorts = portsFrom(options.peerPortBase, savedPorts?.peer);
   const { redisPortBase } = options;
-  const redisPorts = redisPortBase === undefined ? [] : await portsFrom(redisPortBase, savedPorts?.redis);
+  const redisPorts = redisPortBase === undefined ? [] : portsFrom(redisPortBase, savedPorts?.redis);
   const peers = peerPorts.map((port, i) => `${i + 1}=127.0.0.1:${port}`).join(',');
   return clientPorts.map((clientPort, i) => ({
     id: i + 1,
