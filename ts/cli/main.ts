@@ -11,7 +11,7 @@ import { fileURLToPath } from 'node:url';
 import { checkOpenFilesLimit } from '../base/process-limits.js';
 import { exitCodeOf, renderError } from './exit.js';
 import { setV8Flags } from './serve/v8.js';
-import { ignoreSighupIfDetached } from './signals.js';
+import { exitWithoutWaiting, ignoreSighupIfDetached } from './signals.js';
 import { restrictUmask } from './umask.js';
 
 /** After a command finishes, the process waits at most this long for its pending stderr output to be read. */
@@ -39,12 +39,7 @@ export async function main(argv: readonly string[]): Promise<number> {
 
 /** Node cannot exit while a thread is blocked, as one is by the network mount of a backup target that has stopped. */
 function exitIfFileSystemHangs(code: number): void {
-  if (!process.getActiveResourcesInfo().some((type) => type.startsWith('FSReq'))) return;
-  process.on('exit', () => {
-    process.kill(process.pid, 'SIGKILL');
-    process.abort(); // the first process of a container cannot kill itself
-  });
-  process.exit(code);
+  if (process.getActiveResourcesInfo().some((type) => type.startsWith('FSReq'))) exitWithoutWaiting(code);
 }
 
 const entryPath = process.argv[1];

@@ -20,3 +20,15 @@ export function ignoreSighupIfDetached(): void {
 
 /** Returns the status that a shell reports for a process that `signal` has ended. */
 export const exitStatusOfSignal = (signal: NodeJS.Signals): number => 128 + constants.signals[signal];
+
+/**
+ * Runs the exit listeners, which write the log, and then kills this process. A normal exit would wait for any thread
+ * that a stalled file system blocks.
+ */
+export function exitWithoutWaiting(code: number): never {
+  process.on('exit', () => {
+    process.kill(process.pid, 'SIGKILL');
+    process.abort(); // the first process of a container cannot kill itself
+  });
+  process.exit(code);
+}

@@ -20,7 +20,7 @@ import type { ServeConfig } from '../config/serve-config.js';
 import { EXIT, type ExitCode, renderError } from '../exit.js';
 import { escapeForTerminal } from '../io.js';
 import { type LogContext, openLogger } from '../logging.js';
-import { stopSignals } from '../signals.js';
+import { exitWithoutWaiting, stopSignals } from '../signals.js';
 import { trimHeapPeriodically } from './heap-trimming.js';
 import { watchRootTokenFile } from './root-token-file.js';
 import { defaultListenerThreads } from './thread-count.js';
@@ -124,12 +124,7 @@ async function shutDown({ server, node }: RunningNode, drainPeriodMs: number, lo
   const timeoutMs = Math.max(STOP_TIMEOUT_MS - drainPeriodMs, CLOSE_MS_MIN);
   const forceExitTimer = setTimeout(() => {
     logger.warn(`shutdown did not finish within ${timeoutMs} ms; exiting now. No acknowledged write is lost`);
-    // After the exit listeners have written the log, Node would wait for any thread that a stalled disk blocks.
-    process.on('exit', () => {
-      process.kill(process.pid, 'SIGKILL');
-      process.abort(); // the first process of a container cannot kill itself
-    });
-    process.exit(EXIT.failure);
+    exitWithoutWaiting(EXIT.failure);
   }, timeoutMs);
   const closeNodeAt = performance.now() + timeoutMs - NODE_CLOSE_MS;
   // Transfers leadership to other nodes before the listeners close.
