@@ -57,17 +57,12 @@ export async function runNode(
   const logger = openLogger(config.logLevel, config.logFormat, context);
   for (const warning of warnings) logger.warn(warning);
   const stopRequest = waitForStopRequest(supervisorPipe);
-  const dataDir = resolve(config.dir);
   // Every initialized data directory has an `identity` file. A new directory is logged explicitly, because it may
   // indicate a wrong path or an unmounted disk.
-  const isNew = !existsSync(join(dataDir, 'identity'));
+  const isNew = !existsSync(join(config.dir, 'identity'));
   if (!(await waitUntilHostResolves(config.listen.host, logger, stopRequest))) return EXIT.ok;
-  // Busy polling is off by default on a single CPU or under a CPU quota, where it would take time from requests.
-  const pollMicros = config.pollMicros ?? (loadOsScheduler().hasSpareCpus() ? SERVE_POLL_MICROS : 0);
-  const { memoryBytes, listenerThreads = defaultListenerThreads(loadOsScheduler().usableCpus(), memoryBytes) } = config;
-  const cacheBytes = cacheBytesWithThreads(memoryBytes, listenerThreads);
-  const limits = { drainMs: IN_FLIGHT_MS, cacheBytes, ...config.limits, pollMicros };
-  const { server, node } = await startNode({ ...config, listenerThreads, limits }, logger);
+  const effectiveConfig = withMachineDefaults(config);
+  const { server, node } = await startNode(effectiveConfig, logger);
   // The request wins this race only if it has already arrived.
   const wasStoppedDuringStart = (await Promise.race([stopRequest, undefined])) !== undefined;
   context.node = node.id;
@@ -75,7 +70,34 @@ export async function runNode(
   trimHeapPeriodically(config.electionTimeoutMs).catch((error) =>
     logger.warn('cannot return freed memory to the operating system', { error }),
   );
-  const failed = new Promise<EraftError>((settle) => node.events.once('failed', settle));
+  logServing({ server, node }, effectiveConfig, isNew, logger);
+  if (supervisorPipe !== undefined) process.stdout.write(`${SERVING_MARKER}\n`);
+  const cause = await waitForStopCause({ server, node }, stopRequest, logger);
+  if (cause.kind === 'failure') {
+    logger.error('the node has failed and is stopping', { error: cause.error });
+    process.stderr.write(escapeForTerminal(process.stderr, renderError(cause.error)));
+    await shutDown({ server, node }, /* drainPeriodMs */ 0, logger);
+    return EXIT.failure;
+  }
+  logger.info(`stopping: ${cause.reason}`);
+  const mayHaveClients = !wasStoppedDuringStart && !node.service.isStopped;
+  const shouldDrain = cause.reason === 'SIGTERM' && supervisorPipe === undefined && mayHaveClients;
+  await shutDown({ server, node }, shouldDrain ? config.drainPeriodMs : 0, logger);
+  return EXIT.ok;
+}
+
+/** Fills in the defaults that depend on the machine's CPUs, and the limits that follow from them. */
+function withMachineDefaults(config: ServeConfig): ServeConfig {
+  // Busy polling is off by default on a single CPU or under a CPU quota, where it would take time from requests.
+  const pollMicros = config.pollMicros ?? (loadOsScheduler().hasSpareCpus() ? SERVE_POLL_MICROS : 0);
+  const { memoryBytes, listenerThreads = defaultListenerThreads(loadOsScheduler().usableCpus(), memoryBytes) } = config;
+  const cacheBytes = cacheBytesWithThreads(memoryBytes, listenerThreads);
+  const limits = { drainMs: IN_FLIGHT_MS, cacheBytes, ...config.limits, pollMicros };
+  return { ...config, listenerThreads, limits };
+}
+
+function logServing({ server, node }: RunningNode, config: ServeConfig, isNew: boolean, logger: Logger): void {
+  const dataDir = resolve(config.dir);
   const dataState = isNew ? `created a new, empty data directory ${dataDir}` : 'data recovered';
   logger.info(`${dataState}; serving clients on ${server.address}`, {
     event: 'serving',
@@ -87,29 +109,31 @@ export async function runNode(
     httpBackendReason: server.httpBackend?.reason,
     dataDir,
     isNew,
-    memoryBytes,
-    pollMicros,
-    listenerThreads,
+    memoryBytes: config.memoryBytes,
+    pollMicros: config.limits.pollMicros,
+    listenerThreads: config.listenerThreads,
     cluster: node.clusterId ?? 'unknown',
     version: VERSION,
     pid: process.pid,
   });
-  if (supervisorPipe !== undefined) process.stdout.write(`${SERVING_MARKER}\n`);
-  // A string is the reason for a stop request. Anything else is the error with which the node failed.
-  const stopOrThreadFailure = Promise.race([stopRequest, server.failed]);
-  const stopCause = await Promise.race([stopOrThreadFailure, failed]).then((cause) =>
-    typeof cause !== 'string' && keepRunningAfter(cause, logger) ? stopOrThreadFailure : cause,
-  );
-  if (typeof stopCause !== 'string') {
-    logger.error('the node has failed and is stopping', { error: stopCause });
-    process.stderr.write(escapeForTerminal(process.stderr, renderError(stopCause)));
-  } else {
-    logger.info(`stopping: ${stopCause}`);
-  }
-  const mayHaveClients = !wasStoppedDuringStart && !node.service.isStopped;
-  const shouldDrain = stopCause === 'SIGTERM' && supervisorPipe === undefined && mayHaveClients;
-  await shutDown({ server, node }, shouldDrain ? config.drainPeriodMs : 0, logger);
-  return typeof stopCause === 'string' ? EXIT.ok : EXIT.failure;
+}
+
+type StopCause =
+  | { readonly kind: 'request'; readonly reason: string }
+  | { readonly kind: 'failure'; readonly error: EraftError };
+
+async function waitForStopCause(
+  { server, node }: RunningNode,
+  stopRequest: Promise<string>,
+  logger: Logger,
+): Promise<StopCause> {
+  const toFailure = (error: EraftError): StopCause => ({ kind: 'failure', error });
+  const requested = stopRequest.then((reason): StopCause => ({ kind: 'request', reason }));
+  const threadFailed = server.failed.then(toFailure);
+  const nodeFailed = new Promise<EraftError>((settle) => node.events.once('failed', settle)).then(toFailure);
+  const cause = await Promise.race([requested, threadFailed, nodeFailed]);
+  const keepsRunning = cause.kind === 'failure' && keepRunningAfter(cause.error, logger);
+  return keepsRunning ? Promise.race([requested, threadFailed]) : cause;
 }
 
 async function shutDown({ server, node }: RunningNode, drainPeriodMs: number, logger: Logger): Promise<void> {
@@ -166,11 +190,9 @@ async function startNode(config: ServeConfig, logger: Logger): Promise<RunningNo
   try {
     const node = await KvNode.open({
       ...config,
-      dir: config.dir,
       join: config.join === undefined ? undefined : createJoinCallback(config.join, config.joinToken, logger),
       tls,
       clientAddress: config.advertise ?? server.address,
-      labels: config.labels,
       storage: config.limits,
       // A sole voter's lease needs no clock assumption, and lets the listener threads read by themselves.
       leasesSoleVoter: config.listenerThreads !== 0,
@@ -213,8 +235,8 @@ function createJoinCallback(
 }
 
 /**
- * Resolves with the reason for the first stop request. Later signals do not end the process, because shutdown has its own
- * deadline.
+ * Resolves with the reason for the first stop request. Later signals do not end the process, because shutdown has its
+ * own deadline.
  */
 function waitForStopRequest(supervisorPipe: Readable | undefined): Promise<string> {
   return new Promise((settle) => {
