@@ -28,50 +28,58 @@ function nodeTable(nodes: readonly NodeInfo[]): string {
   return `${formatTable(rows).join('\n')}\n`;
 }
 
+/**
+ * The implementation of a subcommand. Calling it validates the arguments, before any connection is made. In the
+ * result, `execute` does the work, and `warning` returns extra text for stderr, given the resulting number of voters.
+ */
+type Subcommand = (...args: string[]) => {
+  readonly execute: (client: Client, flags: ChangeFlags) => Promise<readonly NodeInfo[]>;
+  readonly warning?: (voters: number) => string | undefined;
+};
+
+const list: Subcommand = () => ({ execute: (client) => client.cluster.nodes() });
+
+const remove: Subcommand = (argument) => {
+  const id = idArgument('<id>', argument);
+  return { execute: (client, { force }) => client.cluster.remove(id, { force }) };
+};
+
+const replace: Subcommand = (argument, replacement) => {
+  const [id, replacementId] = [idArgument('<id>', argument), idArgument('<by>', replacement)];
+  return { execute: (client, { force }) => client.cluster.replace(id, replacementId, { force }) };
+};
+
+const cancelRemoval: Subcommand = (argument) => {
+  const id = idArgument('<id>', argument);
+  return { execute: (client) => client.cluster.cancelRemoval(id) };
+};
+
+const lead: Subcommand = (argument) => {
+  const id = idArgument('<id>', argument);
+  return { execute: (client) => client.cluster.lead(id) };
+};
+
+const setVoters: Subcommand = (argument = '') => {
+  const count = oddCountArgument('<count>', argument);
+  const warning = (voters: number): string | undefined =>
+    voters > count ? `eraft: the cluster still has ${voters} voters: ${REDUCE_VOTERS_ADVICE}\n` : undefined;
+  return { execute: (client) => client.cluster.setVoters(count), warning };
+};
+
 export function addNodeCommand(program: CliCommand): void {
   const nodeCommand = program
     .command('node')
     .description('list, replace or remove the nodes of the cluster (to add a node, start it with serve --join)');
-  /**
-   * The implementation of a subcommand. Calling it validates the arguments, before any connection is made. In the
-   * result, `execute` does the work, and `warning` returns extra text for stderr, given the resulting number of voters.
-   */
-  type Subcommand = (...args: string[]) => {
-    readonly execute: (client: Client, flags: ChangeFlags) => Promise<readonly NodeInfo[]>;
-    readonly warning?: (voters: number) => string;
-  };
   const addSubcommand = (usage: string, description: string, prepare: Subcommand, timeoutMs = DEFAULT_TIMEOUT_MS) =>
     addClientCommand(nodeCommand, usage, description, timeoutMs).runWithArgs(async (args, flags: ChangeFlags, io) => {
       const { execute, warning } = prepare(...args);
       const nodes = await runClusterChange(flags, io, (client) => execute(client, flags), timeoutMs);
       const voters = nodes.filter(({ role }) => role === 'voter').length;
-      const warnings = [warning?.(voters), voters % 2 === 0 ? evenVotersWarning(voters) : ''].join('');
-      if (warnings !== '') await write(io.stderr, warnings);
+      const warningText = warning?.(voters);
+      if (warningText !== undefined) await write(io.stderr, warningText);
+      if (voters % 2 === 0) await write(io.stderr, evenVotersWarning(voters));
       await writeResult(io, flags, nodes, nodeTable(nodes));
     });
-  const list: Subcommand = () => ({ execute: (client) => client.cluster.nodes() });
-  const remove: Subcommand = (argument) => {
-    const id = idArgument('<id>', argument);
-    return { execute: (client, { force }) => client.cluster.remove(id, { force }) };
-  };
-  const replace: Subcommand = (argument, replacement) => {
-    const [id, replacementId] = [idArgument('<id>', argument), idArgument('<by>', replacement)];
-    return { execute: (client, { force }) => client.cluster.replace(id, replacementId, { force }) };
-  };
-  const cancelRemoval: Subcommand = (argument) => {
-    const id = idArgument('<id>', argument);
-    return { execute: (client) => client.cluster.cancelRemoval(id) };
-  };
-  const lead: Subcommand = (argument) => {
-    const id = idArgument('<id>', argument);
-    return { execute: (client) => client.cluster.lead(id) };
-  };
-  const setVoters: Subcommand = (argument = '') => {
-    const count = oddCountArgument('<count>', argument);
-    const warning = (voters: number): string =>
-      voters > count ? `eraft: the cluster still has ${voters} voters: ${REDUCE_VOTERS_ADVICE}\n` : '';
-    return { execute: (client) => client.cluster.setVoters(count), warning };
-  };
   const removeHelp = 'move all shards off a node, then remove it; its id can never be used again';
   const replaceHelp = 'replace node <id> with the joined node <by>, once that node has caught up';
   const votersHelp = 'set the target number of voting nodes: 1, 3, 5, …';

@@ -10,7 +10,7 @@ import { CLUSTER_CHANGE_TIMEOUT_MS, runClusterChange } from '../progress.js';
 import { formatShardTable } from '../shard-table.js';
 import { addRebuildCommand } from './check.js';
 import { addClientCommand, type ClientFlags, DEFAULT_TIMEOUT_MS, FORCE_FLAG } from './client-options.js';
-import { type KeyFlags, keyFromArgument, hexKeyOption, tupleKeyOption } from './key-options.js';
+import { hexKeyOption, type KeyFlags, keyFromArgument, tupleKeyOption } from './key-options.js';
 import { idArgument, integerArgument } from './number-options.js';
 
 interface ShardFlags extends ClientFlags, KeyFlags {
@@ -33,13 +33,43 @@ export function formatConfiguration(configuration: Configuration, isCurrent: boo
   return `${[`configuration ${number}, ${count}`, ...formatShardTable(shards, isCurrent)].join('\n')}\n`;
 }
 
+/**
+ * The implementation of a subcommand. It validates the arguments before any connection is made, and returns the
+ * function that does the work.
+ */
+type Subcommand = (flags: ShardFlags, args: readonly string[]) => (client: Client) => Promise<Configuration>;
+
+const list: Subcommand = ({ at }) => {
+  const configurationNumber = at === undefined ? undefined : integerArgument('--at', at, 1);
+  return (client) => client.cluster.shards({ at: configurationNumber });
+};
+
+const split: Subcommand = ({ force, ...flags }, [argument = '']) => {
+  const key = keyFromArgument(argument, flags);
+  return (client) => client.cluster.split(key, { force });
+};
+
+const move: Subcommand = ({ force }, [argument = '', ...nodes]) => {
+  const id = idArgument('<shard>', argument);
+  const targetNodes = [...new Set(nodes.map((node) => idArgument('<nodes>', node)))];
+  return (client) => client.cluster.move(id, targetNodes, { force });
+};
+
+const lead: Subcommand = (_, [argument = '', nodeArgument = '']) => {
+  const [id, node] = [idArgument('<shard>', argument), idArgument('<node>', nodeArgument)];
+  return async ({ cluster }) => {
+    await cluster.lead(node, { shard: id });
+    return cluster.shards();
+  };
+};
+
+const release: Subcommand = ({ force }, [argument = '']) => {
+  const id = idArgument('<shard>', argument);
+  return (client) => client.cluster.release(id, { force });
+};
+
 export function addShardCommand(program: CliCommand): void {
   const shardCommand = program.command('shard').description('list and split shards, and control their placement');
-  /**
-   * The implementation of a subcommand. It validates the arguments before any connection is made, and returns the
-   * function that does the work.
-   */
-  type Subcommand = (flags: ShardFlags, args: readonly string[]) => (client: Client) => Promise<Configuration>;
   const addSubcommand = (usage: string, summary: string, prepare: Subcommand, timeoutMs = CLUSTER_CHANGE_TIMEOUT_MS) =>
     addClientCommand(shardCommand, usage, summary, timeoutMs).runWithArgs(async (args, flags: ShardFlags, io) => {
       const configuration = await runClusterChange(flags, io, prepare(flags, args), timeoutMs);
@@ -48,30 +78,6 @@ export function addShardCommand(program: CliCommand): void {
       const text = formatConfiguration(configuration, /* isCurrent */ flags.at === undefined);
       await writeResult(io, flags, configurationJson(configuration), text);
     });
-  const list: Subcommand = ({ at }) => {
-    const configurationNumber = at === undefined ? undefined : integerArgument('--at', at, 1);
-    return (client) => client.cluster.shards({ at: configurationNumber });
-  };
-  const split: Subcommand = ({ force, ...flags }, [argument = '']) => {
-    const key = keyFromArgument(argument, flags);
-    return (client) => client.cluster.split(key, { force });
-  };
-  const move: Subcommand = ({ force }, [argument = '', ...nodes]) => {
-    const id = idArgument('<shard>', argument);
-    const targetNodes = [...new Set(nodes.map((node) => idArgument('<nodes>', node)))];
-    return (client) => client.cluster.move(id, targetNodes, { force });
-  };
-  const lead: Subcommand = (_, [argument = '', nodeArgument = '']) => {
-    const [id, node] = [idArgument('<shard>', argument), idArgument('<node>', nodeArgument)];
-    return async ({ cluster }) => {
-      await cluster.lead(node, { shard: id });
-      return cluster.shards();
-    };
-  };
-  const release: Subcommand = ({ force }, [argument = '']) => {
-    const id = idArgument('<shard>', argument);
-    return (client) => client.cluster.release(id, { force });
-  };
   addSubcommand('list', 'list the nodes and the leader of each shard', list, DEFAULT_TIMEOUT_MS).option(
     '--at <number>',
     'show the earlier shard configuration with this number',
