@@ -2,14 +2,14 @@
 import { closeSync, fsyncSync, openSync, renameSync, rmSync } from 'node:fs';
 import { dirname } from 'node:path';
 
-/** Renames the partial file to its final name, and syncs the directory so that the rename is durable. */
-export function commitPartialFile({
-  partialPath,
-  path,
-}: {
-  readonly partialPath: string;
+export interface OutputFile {
   readonly path: string;
-}): void {
+  /** The name of the file until it is complete. */
+  readonly partialPath: string;
+}
+
+/** Renames the partial file to its final name, and syncs the directory so that the rename is durable. */
+export function commitPartialFile({ partialPath, path }: OutputFile): void {
   renameSync(partialPath, path);
   const directoryFd = openSync(dirname(path), 'r');
   try {
@@ -19,6 +19,6 @@ export function commitPartialFile({
   }
 }
 
-export function discardPartialFile({ partialPath }: { readonly partialPath: string }): void {
+export function discardPartialFile({ partialPath }: OutputFile): void {
   rmSync(partialPath, { force: true });
 }

@@ -2,6 +2,7 @@
 
 import { access, constants, stat, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
+import { LIMITS, UINT32_MAX } from '../../base/limits.js';
 import {
   type BenchPlan,
   DISTRIBUTIONS,
@@ -27,7 +28,7 @@ import {
   resolveEndpoints,
   resolveTimeout,
 } from './client-options.js';
-import { integerArgument } from './number-options.js';
+import { integerArgument, typedArgument } from './number-options.js';
 
 const RATE_MAX = 10_000_000;
 const KEYS_MAX = 2_000_000_000;
@@ -100,19 +101,14 @@ function rejectFlagsOfOtherWorkloads(workload: WorkloadName, flags: BenchFlags):
 
 function keyCountFromOptions({ keys, dataSize }: BenchFlags, entryBytes: number): number {
   if (dataSize === undefined) return integerArgument('--keys', keys, 1, KEYS_MAX);
-  let count: number;
-  try {
-    count = Math.ceil(Number(bytes(1).parse(dataSize)) / entryBytes);
-  } catch {
-    throw invalidValue('--data-size', dataSize, 'it must be a size such as 500MiB or 20GiB');
-  }
+  const count = Math.ceil(typedArgument('--data-size', dataSize, bytes(1)) / entryBytes);
   if (count <= KEYS_MAX) return count;
   throw invalidValue('--data-size', dataSize, `it needs more than ${KEYS_MAX} keys`, 'raise --value-size');
 }
 
 function validateKeys({ workload, keys, keyBytes, threads, distribution, txnKeys }: BenchPlan): void {
   // The number in a YCSB key is a 32-bit hash.
-  const keyBytesMin = String(isYcsb(workload) ? 2 ** 32 - 1 : keys - 1).length;
+  const keyBytesMin = String(isYcsb(workload) ? UINT32_MAX : keys - 1).length;
   if (keyBytes < keyBytesMin) {
     throw new UsageError(
       `cannot generate ${keys} distinct keys of ${keyBytes} bytes`,
@@ -139,10 +135,11 @@ function benchPlanFromOptions(workload: WorkloadName, flags: BenchFlags, io: Io)
     : { valueSize: '128', distribution: 'uniform' as const };
   const threads = integerArgument('--threads', flags.threads, 1, 256);
   const prefix = prefixArgument(flags.prefix);
-  const keyBytes = integerArgument('--key-size', flags.keySize, 1, 4_096 - Buffer.byteLength(prefix));
+  const keyBytes = integerArgument('--key-size', flags.keySize, 1, LIMITS.keyBytesMax - Buffer.byteLength(prefix));
   // The watch workload identifies each write by eight bytes of its value.
   const valueBytesMin = workload === 'watch' ? 8 : 0;
-  const valueBytes = integerArgument('--value-size', flags.valueSize ?? defaults.valueSize, valueBytesMin, 1024 * 1024);
+  const valueSize = flags.valueSize ?? defaults.valueSize;
+  const valueBytes = integerArgument('--value-size', valueSize, valueBytesMin, LIMITS.valueBytesMax);
   const isWriteOnly = workload === 'put' || workload === 'watch';
   return {
     workload,
@@ -169,7 +166,7 @@ function benchPlanFromOptions(workload: WorkloadName, flags: BenchFlags, io: Io)
     consistency: flags.consistency,
     fill: flags.fill && (!isWriteOnly || flags.dataSize !== undefined),
     keep: flags.keep === true,
-    seed: integerArgument('--seed', flags.seed, 0, 2 ** 32 - 1),
+    seed: integerArgument('--seed', flags.seed, 0, UINT32_MAX),
   };
 }
 

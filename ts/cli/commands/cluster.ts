@@ -7,7 +7,7 @@ import { COST_BUDGET_MAX, COST_BUDGET_MIN, type CostBudgets, formatCostBudgets }
 import { CLOCK_ASSUMPTION, formatReadLease, READ_LEASE_RANGE } from '../../proto/read-lease-setting.js';
 import { isSplitLimit, SPLIT_LIMITS_MIN, type SplitLimits } from '../../proto/splitting.js';
 import type { CliCommand } from '../command.js';
-import { bytes, choice, integer, type OptionType, readLease } from '../config/option-types.js';
+import { bytes, integer, logLevel as logLevelType, type OptionType, readLease } from '../config/option-types.js';
 import { DIR_FLAGS } from '../config/options.js';
 import { type ExitCode, invalidValue } from '../exit.js';
 import { type Io, write } from '../io.js';
@@ -42,7 +42,7 @@ async function cluster(flags: ClusterFlags, io: Io): Promise<ExitCode> {
   const shards = integerArgument('--shards', flags.shards, 1, SHARDS_MAX);
   const readLeaseMs =
     flags.readLeaseMs === undefined ? undefined : typedArgument('--read-lease-ms', flags.readLeaseMs, readLease);
-  const logLevel = typedArgument('--log-level', flags.logLevel, choice('debug', 'info', 'warn', 'error', 'silent'));
+  const logLevel = typedArgument('--log-level', flags.logLevel, logLevelType);
   const memoryBytes =
     flags.memoryBytes === undefined ? undefined : typedArgument('--memory-bytes', flags.memoryBytes, bytes(1));
   const ports = { clientPortBase, peerPortBase, redisPortBase };
@@ -60,9 +60,13 @@ function parsePortBase(name: string, value: string): number {
 type SettingParser = (value: string, io: Io, force?: boolean) => (client: Client) => Promise<string>;
 
 /** Returns the parser for a split limit. The value `off` removes the limit. */
-function splitLimitSetting(dimension: keyof SplitLimits, optionType: OptionType, advice: string): SettingParser {
+function splitLimitSetting(
+  dimension: keyof SplitLimits,
+  optionType: OptionType<number>,
+  advice: string,
+): SettingParser {
   const parseLimit = (value: string): number => {
-    const limit = Number(typedArgument(`split-${dimension}`, value, optionType, advice));
+    const limit = typedArgument(`split-${dimension}`, value, optionType, advice);
     if (isSplitLimit(limit)) return limit;
     throw invalidValue(`split-${dimension}`, value, 'it is too large', advice);
   };
@@ -75,7 +79,7 @@ function splitLimitSetting(dimension: keyof SplitLimits, optionType: OptionType,
 function costBudgetSetting(name: string, users: keyof CostBudgets): SettingParser {
   const advice = 'specify a size from 16MiB to 4GiB';
   return (value) => {
-    const budget = Number(typedArgument(name, value, bytes(COST_BUDGET_MIN), advice));
+    const budget = typedArgument(name, value, bytes(COST_BUDGET_MIN), advice);
     if (budget > COST_BUDGET_MAX) throw invalidValue(name, value, 'it is too large', advice);
     return async ({ cluster }) => `${formatCostBudgets(await cluster.setCostBudgets({ [users]: budget }))}\n`;
   };
@@ -140,7 +144,7 @@ export function addClusterCommand(program: CliCommand): void {
       environment.ERAFT_MEMORY_BYTES,
     )
     .option('--read-lease-ms <ms>', `initial ${READ_LEASE_HELP}`)
-    .option('--log-level <debug|info|warn|error|silent>', 'the lowest level that is logged', 'warn')
+    .option(`--log-level ${logLevelType.placeholder}`, 'the lowest level that is logged', 'warn')
     .run(cluster);
   addClientFlags(command.command('set'))
     .addArgument(new Argument('<setting>', SETTINGS_HELP).choices(Object.keys(SETTINGS)))

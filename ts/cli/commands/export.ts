@@ -6,16 +6,17 @@ import type { Client } from '../../client/client.js';
 import type { CliCommand } from '../command.js';
 import { UsageError } from '../exit.js';
 import { type Io, resolveRealPath, write, writeResultLine } from '../io.js';
-import { commitPartialFile, discardPartialFile } from '../partial-file.js';
+import { commitPartialFile, discardPartialFile, type OutputFile } from '../partial-file.js';
 import { Exporter } from '../transfer/exporter.js';
 import { showProgress } from '../transfer/progress.js';
 import { addClientFlags, type ClientFlags, withClient } from './client-options.js';
 import {
   addPrefixFlag,
   explainForbiddenRange,
+  hexKeyOption,
   type KeyPrefixFlags,
   prefixFromOptions,
-  hexKeyOption, tupleKeyOption,
+  tupleKeyOption,
 } from './key-options.js';
 
 /** Long enough for an export to outlast an election. */
@@ -24,12 +25,6 @@ const TIMEOUT_MS = 30_000;
 interface ExportFlags extends ClientFlags, KeyPrefixFlags {
   readonly force?: boolean;
   readonly resume?: boolean;
-}
-
-/** The export is written to `partialPath`, and renamed when it is complete. */
-interface OutputFile {
-  readonly path: string;
-  readonly partialPath: string;
 }
 
 function resolveOutputFile(file: string, { force, resume }: ExportFlags): OutputFile {

@@ -1,7 +1,7 @@
 // `eraft inspect`: shows and verifies the contents of a snapshot, a backup, a log or a data directory. It is read-only.
 import { basename, dirname } from 'node:path';
 import { toJsonBytes } from '../../base/bytes.js';
-import { formatCount } from '../../base/format.js';
+import { formatCount, formatTime } from '../../base/format.js';
 import { decodeGroupConf, ROLE } from '../../proto/group-conf.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type {
@@ -89,7 +89,7 @@ function formatSnapshots(snapshots: readonly InspectedSnapshot[]): string {
 }
 
 function createdFields(snapshot: InspectedSnapshot | undefined): Field[] {
-  return snapshot?.createdAtMs === undefined ? [] : [['created', new Date(snapshot.createdAtMs).toISOString()]];
+  return snapshot?.createdAtMs === undefined ? [] : [['created', formatTime(snapshot.createdAtMs)]];
 }
 
 function incompleteFields(defect: string | undefined): Field[] {
@@ -106,7 +106,7 @@ function snapshotFields(snapshot: InspectedSnapshot): Field[] {
     ['index, term', `${snapshot.index}, ${snapshot.term}`],
     ['revision', snapshot.revision],
     ['keys, sessions', `${snapshot.keys}, ${snapshot.sessions}`],
-    ['largest value', `${formatCount(snapshot.largestValueBytes, 'byte')}`],
+    ['largest value', formatCount(snapshot.largestValueBytes, 'byte')],
     ...confFields(snapshot.conf),
     [
       'file',

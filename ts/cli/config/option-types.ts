@@ -1,6 +1,7 @@
 // The types of configuration options. Each type parses a value from a flag, an environment variable or a file, and
 // formats it for display.
 import { type Labels, validateLabels } from '../../base/labels.js';
+import { GiB, KiB, MiB, UINT32_MAX } from '../../base/limits.js';
 import { isReadLeaseSetting, READ_LEASE_RANGE } from '../../proto/read-lease-setting.js';
 import { parseHostPort } from '../../transport/address.js';
 
@@ -90,7 +91,7 @@ export function integer(min: number, placeholder = '<number>'): OptionType<numbe
 
 export const milliseconds = integer(1, '<ms>');
 
-const UNITS: Readonly<Record<string, number>> = { '': 1, KiB: 1024, MiB: 1024 ** 2, GiB: 1024 ** 3 };
+const UNITS: Readonly<Record<string, number>> = { '': 1, KiB, MiB, GiB };
 
 /** A size in bytes, such as `67108864` or `64MiB`. */
 export function bytes(min: number): OptionType<number> {
@@ -124,6 +125,8 @@ export function choice<const Name extends string>(...names: readonly Name[]): Op
   };
 }
 
+export const logLevel = choice('debug', 'info', 'warn', 'error', 'silent');
+
 /** A peer list: `1=host:port,2=host:port`, or a table with the same pairs in a configuration file. */
 export const peers: OptionType<Peers> = {
   placeholder: '<id=host:port,…>',
@@ -131,8 +134,10 @@ export const peers: OptionType<Peers> = {
     const parsed: Record<number, string> = {};
     for (const [name, peerAddress] of parsePairs(value, 'id=host:port')) {
       const id = Number(name);
-      if (!/^\d+$/.test(name) || id < 1 || id > 0xffff_ffff)
-        throw new Error(`contains the invalid node id ${JSON.stringify(name)}; ids are integers from 1 to 4294967295`);
+      if (!/^\d+$/.test(name) || id < 1 || id > UINT32_MAX)
+        throw new Error(
+          `contains the invalid node id ${JSON.stringify(name)}; ids are integers from 1 to ${UINT32_MAX}`,
+        );
       if (id in parsed) throw new Error(`lists node ${id} twice`);
       if (!isHostPort(peerAddress))
         throw new Error(

@@ -12,6 +12,7 @@ import {
   flag,
   integer,
   labels,
+  logLevel,
   milliseconds,
   type OptionType,
   type OptionValue,
@@ -73,11 +74,7 @@ const NODE_OPTIONS = {
     bytes(1),
     "The memory budget, from which all caches and queues take their shares. At least 256MiB. Default: half of the container's memory limit, or else an eighth of the machine's memory.",
   ),
-  logLevel: option(
-    choice('debug', 'info', 'warn', 'error', 'silent'),
-    'The minimum level of the messages to log.',
-    'info',
-  ),
+  logLevel: option(logLevel, 'The minimum level of the messages to log.', 'info'),
   logFormat: option(
     choice('auto', 'text', 'json'),
     'The format of the log on standard error. `auto` uses text on a terminal, and JSON otherwise.',
