@@ -1,6 +1,7 @@
 // Samples the latency of a fixed-rate load while no fault is active, and decides whether it grows over the run.
 import assert from 'node:assert/strict';
-import { measure, type Operations } from '../../ts/cli/bench/measure.js';
+import type { Operations } from '../../ts/cli/bench/generator.js';
+import { measure } from '../../ts/cli/bench/measure.js';
 import type { Client } from '../../ts/client.js';
 import type { Prng } from '../../ts/simulation/prng.js';
 import { seededBytes } from '../support/seeds.js';

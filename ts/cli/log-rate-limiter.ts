@@ -10,8 +10,6 @@ export const REPEATS_MAX = 100;
  */
 export const KINDS_MAX = 128;
 
-export const LEVELS = ['debug', 'info', 'warn', 'error'] as const;
-
 export class LogRateLimiter {
   readonly #repeatsMax: number;
   readonly #clock: Clock;

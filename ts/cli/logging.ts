@@ -5,7 +5,7 @@ import { systemClock } from '../base/clock.js';
 import { AUDIT_MESSAGE, createLogger, type Logger, type LogLevel, SILENT_LOGGER } from '../base/logger.js';
 import { escapeControls } from './io.js';
 import { pino } from './libraries/pino.js';
-import { LEVELS, LogRateLimiter, REPEATS_MAX } from './log-rate-limiter.js';
+import { LogRateLimiter, REPEATS_MAX } from './log-rate-limiter.js';
 import { openLogWriter } from './log-writer.js';
 
 type LineFormatter = (level: LogLevel, message: string, fields: object | undefined) => string;
@@ -16,11 +16,17 @@ export interface LogContext {
   node?: number;
 }
 
+const LEVELS: readonly LogLevel[] = ['debug', 'info', 'warn', 'error'];
 /** The message that is logged in place of dropped lines. */
 const DROPPED_LINES_MESSAGE = 'log lines were dropped: standard error was not being read, or its disk was full';
 
-/** @param format - `text`, `json` or `auto`, which selects text on a terminal and JSON otherwise. */
-export function openLogger(minLevel: string, format: string, context: LogContext, repeatsMax = REPEATS_MAX): Logger {
+/** @param format - `auto` selects text on a terminal and JSON otherwise. */
+export function openLogger(
+  minLevel: LogLevel | 'silent',
+  format: 'text' | 'json' | 'auto',
+  context: LogContext,
+  repeatsMax = REPEATS_MAX,
+): Logger {
   if (minLevel === 'silent') return SILENT_LOGGER;
   const isText = format === 'text' || (format === 'auto' && process.stderr.isTTY === true);
   const formatLine = isText ? formatTextLine : createJsonFormatter(context);
@@ -33,7 +39,7 @@ export function openLogger(minLevel: string, format: string, context: LogContext
     writer.pause();
     rateLimiter.endWindow();
   });
-  const enabledLevels = LEVELS.slice(Math.max(0, LEVELS.indexOf(minLevel as LogLevel)));
+  const enabledLevels = LEVELS.slice(LEVELS.indexOf(minLevel));
   const logger = createLogger((level, message, fields) => {
     const isEnabled = enabledLevels.includes(level);
     if (message === AUDIT_MESSAGE) writer.writeAudit(formatLine(level, message, fields));

@@ -44,7 +44,7 @@ export function hasLostQuorum({ nodes }: ShardStatus, unreachable: readonly numb
  */
 export function formatShardTable(
   shards: readonly ShardStatus[],
-  isCurrent = true,
+  isCurrent: boolean,
   unreachable: readonly number[] = [],
 ): string[] {
   const rows = [['shard', 'start key', 'nodes', ...(isCurrent ? ['leader', 'size'] : []), 'split', '']];

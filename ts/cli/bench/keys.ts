@@ -56,7 +56,7 @@ function latest(currentCount: () => number, random: () => number): () => number 
 }
 
 /** Like `zipf`, but the frequent keys are scattered. */
-export function scrambledZipf(count: number, random: () => number): () => number {
+function scrambledZipf(count: number, random: () => number): () => number {
   const nextRank = zipf(SCRAMBLED_ZIPF_ITEMS, random);
   return () => scramble(nextRank()) % count;
 }

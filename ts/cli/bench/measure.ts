@@ -5,8 +5,6 @@ import { emptyHistogram, type LatencySummary, mergeHistogram, percentilesOf, sum
 import { sum } from './statistics.js';
 import { emptyTally, mergeTally, type Tally } from './tally.js';
 
-export type { LatencySummary, Operations };
-
 const WARMUP_CHECK_INTERVAL_MS = 50;
 /** A cluster that is down would never complete the warm-up's operations, so they are waived after failing this long. */
 const WARMUP_FAILING_MS_MAX = 5_000;

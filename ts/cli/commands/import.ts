@@ -15,7 +15,7 @@ import { showProgress } from '../transfer/progress.js';
 import type { ImportSource } from '../transfer/source.js';
 import { resolveSourceServer, type SourceServerFlags } from '../transfer/source-server.js';
 import { addClientFlags, type ClientFlags, resolveTimeout, withClient } from './client-options.js';
-import { addPrefixFlag, type KeyPrefixFlags, prefixFromOptions, hexKeyOption, tupleKeyOption } from './key-options.js';
+import { addPrefixFlag, hexKeyOption, type KeyPrefixFlags, prefixFromOptions, tupleKeyOption } from './key-options.js';
 
 /** Long enough for an import to outlast an election or a write stall. */
 const TIMEOUT_MS = 30_000;
@@ -69,8 +69,9 @@ async function requireEmptyRanges(kv: Client, { ranges }: ImportSource): Promise
   }
 }
 
-async function recordEvent({ cluster }: Client, flags: ImportFlags): Promise<void> {
-  const prefix = Buffer.from(prefixFromOptions(flags) ?? '').toString('base64');
+/** Adds the import to the cluster's event log, so that an operator can find the time before keys were replaced. */
+async function recordOverwriteEvent({ cluster }: Client, flags: ImportFlags): Promise<void> {
+  const prefix = prefixFromOptions(flags).toString('base64');
   await cluster.controlBackup({ type: 'import', prefix }).catch((error: unknown) => {
     // The source may have only keys that this user can write, although the selection is wider.
     if (!EraftError.is(error) || error.code !== 'ERAFT_FORBIDDEN') throw error;
@@ -112,7 +113,7 @@ async function importKeys(name: string, flags: ImportFlags, io: Io): Promise<voi
   const run = async (client: Client): Promise<number> => {
     // A resumed import finds the keys of its first run, which has made this check.
     if (!flags.overwrite && flags.resume === undefined) await requireEmptyRanges(client, source);
-    if (flags.overwrite) await recordEvent(client, flags);
+    if (flags.overwrite) await recordOverwriteEvent(client, flags);
     return await load(client, source, io);
   };
   const keys = await withClient(flags, io, run, TIMEOUT_MS);
