@@ -1,4 +1,4 @@
-// Formats the shard table of `eraft status` and `eraft shard`. The meta group is copied to new nodes rather than moved.
+// Formats the shard table of `eraft status` and `eraft shard`.
 
 import type { JsonBytes } from '../base/bytes.js';
 import { formatBytes } from '../base/format.js';
@@ -49,27 +49,29 @@ export function formatShardTable(
 ): string[] {
   const rows = [['shard', 'start key', 'nodes', ...(isCurrent ? ['leader', 'size'] : []), 'split', '']];
   for (const shard of shards) {
-    const { id, start, nodes, leader, bytes, learners, pinned, wanted = [], wantedLeader = null } = shard;
-    const unreachableMembers = nodes.filter((node) => unreachable.includes(node));
-    const leaderCell = leader === null || unreachableMembers.includes(leader) ? 'NONE' : String(leader);
-    const leaderAndSizeCells = isCurrent ? [leaderCell, bytes === 0 ? '-' : formatBytes(bytes)] : [];
-    const notes = [
-      unreachableMembers.length === 0
-        ? ''
-        : `${unreachableMembers.join(' and ')} unreachable${hasLostQuorum(shard, unreachable) ? ': UNAVAILABLE' : ''}`,
-      learners.length > 0 ? `${id === META_GROUP ? 'copying' : 'moving'} to ${learners.join(', ')}` : '',
-      pinned !== true ? '' : areSameNodes(nodes, wanted) ? 'pinned' : `pinned to ${wanted.join(', ')}`,
-      wantedLeader === null ? '' : `preferred leader ${wantedLeader}`,
-    ];
-    const notesCell = notes.filter((note) => note !== '').join('; ');
+    const { id, start, nodes, leader, bytes, origin } = shard;
+    const hasLeader = leader !== null && !(nodes.includes(leader) && unreachable.includes(leader));
     rows.push([
       String(id),
       formatStartKey(start),
       nodes.join(', '),
-      ...leaderAndSizeCells,
-      shard.origin ? formatShardOrigin(shard.origin) : '-',
-      notesCell,
+      ...(isCurrent ? [hasLeader ? String(leader) : 'NONE', bytes === 0 ? '-' : formatBytes(bytes)] : []),
+      origin ? formatShardOrigin(origin) : '-',
+      notesOf(shard, unreachable).join('; '),
     ]);
   }
   return formatTable(rows);
+}
+
+function notesOf(shard: ShardStatus, unreachable: readonly number[]): string[] {
+  const { id, nodes, learners, pinned, wanted = [], wantedLeader = null } = shard;
+  const missing = nodes.filter((node) => unreachable.includes(node));
+  const notes: string[] = [];
+  if (missing.length > 0)
+    notes.push(`${missing.join(' and ')} unreachable${hasLostQuorum(shard, unreachable) ? ': UNAVAILABLE' : ''}`);
+  // The meta group is copied to new nodes rather than moved.
+  if (learners.length > 0) notes.push(`${id === META_GROUP ? 'copying' : 'moving'} to ${learners.join(', ')}`);
+  if (pinned === true) notes.push(areSameNodes(nodes, wanted) ? 'pinned' : `pinned to ${wanted.join(', ')}`);
+  if (wantedLeader !== null) notes.push(`preferred leader ${wantedLeader}`);
+  return notes;
 }
