@@ -52,6 +52,9 @@ export interface RunComparison {
 /** The steps of one saved run. */
 type Run = readonly BenchResult[];
 
+/** The results of one step in repeated runs. */
+type Repetitions = readonly BenchResult[];
+
 /** @throws UsageError unless the file has the complete output of `eraft bench --json`. */
 export async function readRun(path: string): Promise<Run> {
   const refuse = (reason: string) =>
@@ -103,8 +106,10 @@ function metricsOf({ kinds }: BenchResult): Metric[] {
  *
  * The margin comes from the variation between runs. A single run has only its batches. They are less correlated than
  * its seconds (the method of batch means), but cannot show what differs from one run to the next.
+ *
+ * The mean is NaN if a run lacks the figure, and the margin is NaN with fewer than two samples.
  */
-function estimate(metric: Metric, runs: readonly BenchResult[]): { mean: number; margin: number; samples: number[] } {
+function estimate(metric: Metric, runs: Repetitions): { mean: number; margin: number; samples: number[] } {
   const logarithmsOf = (periods: readonly Summary[]) => periods.map((period) => Math.log(metric.of(period) ?? NaN));
   const samples = logarithmsOf(runs.length > 1 ? runs : (runs[0]?.batches ?? [])).filter(Number.isFinite);
   const interval = samples.length > 1 ? meanInterval(samples, CONFIDENCE) : undefined;
@@ -121,7 +126,7 @@ function gapBetween(a: readonly number[], b: readonly number[]): number {
   return Math.max(0, Math.min(...a) - Math.max(...b), Math.min(...b) - Math.max(...a));
 }
 
-function compareMetric(metric: Metric, baseline: Run, candidate: Run, tolerancePercent: number) {
+function compareMetric(metric: Metric, baseline: Repetitions, candidate: Repetitions, tolerancePercent: number) {
   const [before, after] = [estimate(metric, baseline), estimate(metric, candidate)];
   const toValue = (logarithm: number) => (Number.isNaN(logarithm) ? undefined : Math.exp(logarithm));
   const values = {
@@ -130,7 +135,8 @@ function compareMetric(metric: Metric, baseline: Run, candidate: Run, toleranceP
     baseline: toValue(before.mean),
     candidate: toValue(after.mean),
   };
-  const [change, margin] = [after.mean - before.mean, Math.hypot(before.margin, after.margin)];
+  const change = after.mean - before.mean;
+  const margin = Math.hypot(before.margin, after.margin);
   if (Number.isNaN(change)) {
     const isLost = values.baseline !== undefined && metric.isOptional !== true;
     return { ...values, verdict: isLost ? 'regression' : 'inconclusive' } as const;
@@ -143,12 +149,12 @@ function compareMetric(metric: Metric, baseline: Run, candidate: Run, toleranceP
   if (!isCertain || isTolerated(toPercent(change))) verdict = 'inconclusive';
   const intervalPercent = [toPercent(change - margin), toPercent(change + margin)] as const;
   if (intervalPercent.every(isTolerated)) verdict = 'within tolerance';
-  return { ...values, changePercent: toPercent(change), ...(margin >= 0 && { intervalPercent }), verdict };
+  return { ...values, changePercent: toPercent(change), ...(!Number.isNaN(margin) && { intervalPercent }), verdict };
 }
 
 /** Failures are not noise, so any increase beyond the tolerance is a regression. */
-function compareFailures(baselineRuns: Run, candidateRuns: Run, tolerancePercent: number) {
-  const percentOf = (runs: Run): number => sum(runs.map((run) => failuresOf(run).percent)) / runs.length;
+function compareFailures(baselineRuns: Repetitions, candidateRuns: Repetitions, tolerancePercent: number) {
+  const percentOf = (runs: Repetitions): number => sum(runs.map((run) => failuresOf(run).percent)) / runs.length;
   const [baseline, candidate] = [percentOf(baselineRuns), percentOf(candidateRuns)];
   const verdict = candidate > baseline * (1 + tolerancePercent / 100) ? 'regression' : 'within tolerance';
   return { name: 'errors', unit: 'percent', baseline, candidate, verdict } as const;
@@ -179,7 +185,7 @@ export function compareRuns(
   if (mismatch !== '' && !force)
     throw new UsageError('the runs have different loads', mismatch, 'repeat a run with equal options, or add --force');
   const differences = first.flatMap((result, step) => {
-    const resultsOf = (runs: readonly Run[]): Run => runs.flatMap((run) => run[step] ?? []);
+    const resultsOf = (runs: readonly Run[]): Repetitions => runs.flatMap((run) => run[step] ?? []);
     const sides = [resultsOf(baselines), resultsOf(candidates), tolerancePercent] as const;
     const rows = [...metricsOf(result).map((metric) => compareMetric(metric, ...sides)), compareFailures(...sides)];
     return rows.map((row) => ({ rate: result.plan.rate, ...row }));

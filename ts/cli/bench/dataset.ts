@@ -301,11 +301,11 @@ export class Dataset {
     const { keys, keyBytes, ycsb } = layout;
     const last = ycsb ? '9'.repeat(keyBytes) : keyAt(keys - 1, keyBytes);
     const range = { gte: fromLatin1(prefix + keyAt(0, keyBytes)), lte: fromLatin1(prefix + last) };
-    const isDigit = (byte: number, i: number): boolean => i < prefix.length || (byte >= 0x30 && byte <= 0x39);
+    const isPrefixOrDigit = (byte: number, i: number): boolean => i < prefix.length || (byte >= 0x30 && byte <= 0x39);
     const scan = this.#client.scan({ ...range, keysOnly: true, skipLocks: true, skipCollections: true, signal });
     for await (const page of scan.pages()) {
       await this.confirmLock(signal);
-      const own = page.filter(({ key }) => key.length === prefix.length + keyBytes && key.every(isDigit));
+      const own = page.filter(({ key }) => key.length === prefix.length + keyBytes && key.every(isPrefixOrDigit));
       await unlessAborted(Promise.all(own.map(({ key }) => this.#client.delete(key))), signal);
       this.deletedCount += own.length;
     }

@@ -7,7 +7,7 @@ import { Client } from '../../client/client.js';
 import { type Load, LoadGenerator } from './generator.js';
 import { OperationSource, shareOf } from './operation-source.js';
 import { Recorder } from './tally.js';
-import type { Request, ThreadCommand, ThreadData, ThreadReply } from './threads.js';
+import type { ThreadCommand, ThreadData, ThreadReply, ThreadRequest } from './threads.js';
 
 const FILL_IN_FLIGHT = { puts: 1_000, bytes: 16 * MiB };
 const FILL_ATTEMPTS_MAX = 3;
@@ -84,7 +84,7 @@ const connections = Array.from({ length: shareOf(plan.connections, assignment).c
 const commands = Promise.all(connections).then(createCommands);
 commands.catch(() => undefined); // Each command reports the failure.
 
-parentPort?.on('message', async ({ id, command, load }: Request) => {
+parentPort?.on('message', async ({ id, command, load }: ThreadRequest) => {
   const reply = (message: ThreadReply): void => parentPort?.postMessage(message);
   try {
     reply({ id, kind: 'result', result: await (await commands)[command](load) });

@@ -42,12 +42,13 @@ export class LoadGenerator implements LoadSource {
   readonly #operations: Operations;
   readonly #recorder: Recorder;
   #isRunning = false;
+  /** Ends the running loop, and waits for its operations in flight. */
   #drain = async (): Promise<void> => {};
   #timersRanAt = 0;
   /** The number of operations that are due, but cannot start because all callers are busy. */
   #backlog = 0;
   #backlogMax = 0;
-  #busyMs = 0;
+  #busyMsAtLastTake = 0;
 
   constructor(operations: Operations, recorder = new Recorder()) {
     this.#operations = operations;
@@ -57,17 +58,17 @@ export class LoadGenerator implements LoadSource {
   async start({ callers, rate, phase = 0 }: Load): Promise<void> {
     this.#isRunning = true;
     this.#backlog = 0;
-    this.#busyMs = performance.eventLoopUtilization().active;
+    this.#busyMsAtLastTake = performance.eventLoopUtilization().active;
     this.#drain = rate === undefined ? this.#startClosedLoop(callers) : await this.#startOpenLoop(callers, rate, phase);
   }
 
   async take(): Promise<Tally> {
     const tally = this.#recorder.take();
     const { active } = performance.eventLoopUtilization();
-    tally.busyMs.set(threadId, active - this.#busyMs);
+    tally.busyMs.set(threadId, active - this.#busyMsAtLastTake);
     tally.backlogMax = this.#backlogMax;
     if (!this.#isRunning) tally.notStarted = this.#backlog;
-    this.#busyMs = active;
+    this.#busyMsAtLastTake = active;
     this.#backlogMax = 0;
     return tally;
   }

@@ -180,7 +180,9 @@ export async function measureSource(
 ): Promise<Measurement> {
   await source.start(schedule);
   const warmup = await warmUp(source, schedule, options.signal);
-  const [startedAt, startMs, cpuAtStart] = [new Date().toISOString(), performance.now(), process.cpuUsage()];
+  const startedAt = new Date().toISOString();
+  const startMs = performance.now();
+  const cpuAtStart = process.cpuUsage();
   options.onStart?.();
   const { total, ...samples } = await sampleEverySecond(source, schedule.seconds, options);
   await source.stop();

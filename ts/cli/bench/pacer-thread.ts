@@ -1,12 +1,11 @@
-// The worker thread of `Pacer`: sleeps until each tick is due, then posts a message to the main thread. The content of
-// the messages is ignored. The first message is not a tick: it signals that this thread is ready.
+// The worker thread of `Pacer`: sleeps until each tick is due, and then wakes its parent thread with a message.
 import { parentPort, workerData } from 'node:worker_threads';
 import { FLAG_INDEX, type PacerWorkerData } from './pacer.js';
 
 const { sharedFlags, intervalMs } = workerData as PacerWorkerData;
 
 /**
- * @param start - The start of the schedule, from `process.hrtime`. The main thread sends it in a message, which arrives
+ * @param start - The start of the schedule, from `process.hrtime`. The parent sends it in a message, which arrives
  *   slightly later, so counting from the arrival would delay every tick.
  */
 function run(start: bigint): void {
@@ -14,10 +13,10 @@ function run(start: bigint): void {
     const remainingMs = nextTickMs - Number(process.hrtime.bigint() - start) / 1e6;
     if (remainingMs > 0) Atomics.wait(sharedFlags, FLAG_INDEX.stopped, 0, remainingMs);
     if (Atomics.load(sharedFlags, FLAG_INDEX.stopped) !== 0) return;
-    // Skip this tick if the main thread has not handled the previous one yet.
-    if (Atomics.exchange(sharedFlags, FLAG_INDEX.tickPending, 1) === 0) parentPort?.postMessage(0);
+    // Skip this tick if the parent has not handled the previous one yet.
+    if (Atomics.exchange(sharedFlags, FLAG_INDEX.tickPending, 1) === 0) parentPort?.postMessage('tick');
   }
 }
 
 parentPort?.once('message', run);
-parentPort?.postMessage(0);
+parentPort?.postMessage('ready');

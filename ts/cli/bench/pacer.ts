@@ -11,7 +11,7 @@ export interface PacerWorkerData {
 }
 
 /**
- * Indexes of the shared flags. `stopped` ends the thread. `tickPending` is set until the main thread handles a tick, so
+ * Indexes of the shared flags. `stopped` ends the thread. `tickPending` is set until its parent handles a tick, so
  * a busy event loop receives one tick instead of all that it missed.
  */
 export const FLAG_INDEX = { stopped: 0, tickPending: 1 } as const;
@@ -26,7 +26,8 @@ export class Pacer {
     this.startMs = performance.now() + delayMs;
     this.#worker = worker;
     this.#sharedFlags = sharedFlags;
-    worker.postMessage(process.hrtime.bigint() + BigInt(Math.round(delayMs * 1e6))); // hrtime is the same in all threads
+    // The clock of hrtime is the same in all threads.
+    worker.postMessage(process.hrtime.bigint() + BigInt(Math.round(delayMs * 1e6)));
   }
 
   /**
@@ -36,7 +37,7 @@ export class Pacer {
    * @param delayMs - The time until `startMs`, at which the first tick is due.
    */
   static async start(intervalMs: number, onTick: () => void, delayMs = 0): Promise<Pacer> {
-    const sharedFlags = new Int32Array(new SharedArrayBuffer(8));
+    const sharedFlags = new Int32Array(new SharedArrayBuffer(2 * Int32Array.BYTES_PER_ELEMENT));
     const workerData: PacerWorkerData = { sharedFlags, intervalMs };
     const worker = new Worker(packageFile('cli/bench/pacer-thread.js'), { workerData });
     await once(worker, 'message'); // wait until the worker is ready

@@ -85,7 +85,8 @@ export function describeErrors(result: BenchResult): string[] {
 function describeSparsePercentiles({ kinds, thresholds }: BenchResult): string[] {
   return Object.entries(kinds).flatMap(([kind, { operations }]) =>
     PERCENTILES.flatMap((percent) => {
-      const [name, needed] = [`${kind} p${percent}`, Math.round(100 / (100 - percent))];
+      const name = `${kind} p${percent}`;
+      const needed = Math.round(100 / (100 - percent));
       if (operations >= needed || !thresholds.some((verdict) => verdict.name === name)) return [];
       return `the threshold for ${name} needs at least ${formatNumber(needed)} samples, but has ${formatNumber(operations)}. Raise --duration`;
     }),

@@ -35,15 +35,20 @@ export interface BenchJob {
   report(results: readonly BenchResult[], interrupted: boolean): Promise<number>;
 }
 
-interface Session {
+interface LockedPrefix {
   readonly client: Client;
   readonly dataset: Dataset;
   readonly signal: AbortSignal;
+  /** Returns a new signal for the next interrupt, so that the cleanup still runs after `signal` has aborted. */
   startPhase(): AbortSignal;
 }
 
 /** Connects, and holds the lock of the prefix while `action` runs. */
-function withSession({ endpoints, connection, prefix }: Target, io: Io, action: (session: Session) => Promise<number>) {
+function withLockedPrefix(
+  { endpoints, connection, prefix }: Target,
+  io: Io,
+  action: (locked: LockedPrefix) => Promise<number>,
+) {
   return withInterrupts(io, `keys may be left. Delete them with ${cleanupCommand(prefix)}`, async (startPhase) => {
     const signal = startPhase();
     const client = await unlessAborted(Client.connect(endpoints, connection), signal).catch((error: unknown) => {
@@ -128,7 +133,7 @@ async function measureStep(
   return { plan, cluster, ...measurement, misses, servers, thresholds: judge(measurement, rate, thresholds) };
 }
 
-async function generateLoad(job: BenchJob, { client, dataset, signal }: Session, io: Io): Promise<BenchResult[]> {
+async function generateLoad(job: BenchJob, { client, dataset, signal }: LockedPrefix, io: Io): Promise<BenchResult[]> {
   const { plan } = job;
   const threads = new GeneratorThreads(plan, dataset.prefixes, job.connection);
   signal.addEventListener('abort', () => threads.run('interrupt').catch(() => undefined));
@@ -159,20 +164,21 @@ export function runBench(job: BenchJob, io: Io): Promise<number> {
   const { plan } = job;
   const { endpoints, prefix } = plan;
   const notify = (text: string) => write(io.stderr, `eraft: ${text}\n`);
-  return withSession({ endpoints, prefix, connection: job.connection }, io, async (session) => {
-    const { dataset, signal } = session;
+  return withLockedPrefix({ endpoints, prefix, connection: job.connection }, io, async (locked) => {
+    const { dataset, signal } = locked;
     if (dataset.isObsoleteFor(plan)) {
       await notify(`deleting the keys that an unfinished run left under ${JSON.stringify(prefix)}`);
       if (!(await removeKeys(dataset, prefix, io, signal))) return EXIT.failure;
     }
     if (dataset.exists) await notify(`reusing the keys of an earlier run under ${JSON.stringify(prefix)}`);
-    let [code, isClean]: [number, boolean] = [EXIT.failure, true];
+    let code: number;
+    let isClean = true;
     try {
       await dataset.claim(plan, signal);
-      code = await job.report(await generateLoad(job, session, io), signal.aborted);
+      code = await job.report(await generateLoad(job, locked, io), signal.aborted);
     } finally {
-      if (!plan.keep) isClean = await removeKeys(dataset, prefix, io, session.startPhase());
-      else if (dataset.exists) await keepKeys(dataset, prefix, io, session.startPhase());
+      if (!plan.keep) isClean = await removeKeys(dataset, prefix, io, locked.startPhase());
+      else if (dataset.exists) await keepKeys(dataset, prefix, io, locked.startPhase());
     }
     return code === EXIT.ok && !isClean ? EXIT.failure : code;
   });
@@ -180,7 +186,7 @@ export function runBench(job: BenchJob, io: Io): Promise<number> {
 
 /** Deletes the keys that an earlier run kept or left behind. */
 export function runCleanup(target: Target, io: Io): Promise<number> {
-  return withSession(target, io, async ({ dataset, signal }) => {
+  return withLockedPrefix(target, io, async ({ dataset, signal }) => {
     const hasRecord = dataset.exists;
     if (!(await removeKeys(dataset, target.prefix, io, signal))) return EXIT.failure;
     const note = hasRecord ? '' : `: no record of a benchmark exists under ${JSON.stringify(target.prefix)}`;

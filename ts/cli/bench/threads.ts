@@ -18,7 +18,7 @@ export interface ThreadData {
 /** `interrupt` ends a fill and limits the wait for responses. `close` ends a fill and disconnects. */
 export type ThreadCommand = 'connect' | 'fill' | 'start' | 'take' | 'stop' | 'interrupt' | 'close';
 
-export interface Request {
+export interface ThreadRequest {
   readonly id: number;
   readonly command: ThreadCommand;
   readonly load: Load | undefined;
@@ -59,7 +59,7 @@ export class GeneratorThreads implements LoadSource {
     const request = (worker: Worker): Promise<unknown> =>
       new Promise((resolve, reject) => {
         this.#pending.set(this.#nextId, { resolve, reject });
-        worker.postMessage({ id: this.#nextId++, command, load } satisfies Request);
+        worker.postMessage({ id: this.#nextId++, command, load } satisfies ThreadRequest);
       });
     return Promise.all(this.#workers.map(request));
   }

@@ -76,7 +76,7 @@ export class Watchers {
   async #watch(client: KeyValue, range: WatchedRange, undelivered: Undelivered, onStart: () => void): Promise<void> {
     try {
       for await (const { changes } of client.watch({ ...range, signal: this.#stopped.signal }).batches()) {
-        onStart();
+        onStart(); // The first batch shows that the watch is established.
         // A longer key belongs to another range, whose prefix lies inside this one.
         for (const change of changes)
           if ('key' in change && change.key.length === range.gte.length) this.#onChange(change, undelivered);
@@ -85,7 +85,7 @@ export class Watchers {
       if (this.#watchers.delete(undelivered)) this.#recorder.recordFailure(KIND, errorCodeOf(error));
     }
     this.#watchers.delete(undelivered); // A watch also ends when its client is closed.
-    onStart();
+    onStart(); // `start` must not wait for a watch that ended before its first batch.
   }
 
   #onChange(change: Change<Uint8Array, Uint8Array>, undelivered: Undelivered): void {
