@@ -7,8 +7,8 @@ import type { PutEntry } from '../../client/key-value.js';
 import { EtcdGateway, GatewayError, STATUS } from './etcd-gateway.js';
 import { findSizeProblem } from './json-lines.js';
 import type { Losses } from './losses.js';
-import type { ImportBatch, ImportSource, Selection } from './source.js';
-import { cannotResume, fingerprint, type SourceServer, sourceError } from './source-server.js';
+import { cannotResume, fingerprint, type ImportBatch, type ImportSource, type Selection } from './source.js';
+import { type SourceServer, sourceError } from './source-server.js';
 
 /** etcd limits a page by keys and not by bytes, so the limit follows the size of the values. */
 const PAGE = { keysMax: 2_048, targetBytes: 4 * MiB, growthFactor: 4 };

@@ -9,8 +9,7 @@ import { integerArgument } from '../commands/number-options.js';
 import { invalidValue } from '../exit.js';
 import type { CollectionPart } from './collection-parts.js';
 import { type Line, parseLine, readLines } from './json-lines.js';
-import type { ImportBatch, ImportSource, Selection } from './source.js';
-import { cannotResume, fingerprint } from './source-server.js';
+import { cannotResume, fingerprint, type ImportBatch, type ImportSource, type Selection } from './source.js';
 
 export class FileSource implements ImportSource {
   readonly ranges: ImportSource['ranges'];

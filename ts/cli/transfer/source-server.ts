@@ -1,5 +1,4 @@
 // The address and credentials of a Redis or etcd server. No message quotes the URL, because it may contain a password.
-import { createHash } from 'node:crypto';
 import { EraftError } from '../../base/errors.js';
 import { assertTlsSupported } from '../../base/tls-support.js';
 import type { PemTexts } from '../../tls/credentials.js';
@@ -104,20 +103,4 @@ export function sourceError({ kind, host, port, password }: SourceServer, error:
     summary: `cannot read from ${kind} at ${host}:${port}: ${reason}`,
     advice,
   });
-}
-
-/**
- * Returns a short hash of a source and a prefix, with which a `--resume` position begins. It prevents resuming with
- * another source or prefix, which would omit keys.
- */
-export function fingerprint(sourceId: string, prefix: Buffer): string {
-  return createHash('sha256').update(`${sourceId}\n`).update(prefix).digest('hex').slice(0, 8);
-}
-
-export function cannotResume(reason: string): UsageError {
-  return new UsageError(
-    'cannot resume at this position',
-    reason,
-    'repeat the import with --overwrite instead of --resume',
-  );
 }

@@ -1,5 +1,7 @@
 // The interface between `eraft import` and the files and servers that it reads.
+import { createHash } from 'node:crypto';
 import type { PutEntry, RangeOptions } from '../../client/key-value.js';
+import { UsageError } from '../exit.js';
 import type { CollectionPart } from './collection-parts.js';
 
 export interface ImportBatch {
@@ -24,4 +26,20 @@ export interface Selection {
   readonly prefix: Buffer;
   /** The `position` of a batch of an earlier import. */
   readonly resume: string | undefined;
+}
+
+/**
+ * Returns a short hash of a source and a prefix, with which a `--resume` position begins. It prevents resuming with
+ * another source or prefix, which would omit keys.
+ */
+export function fingerprint(sourceId: string, prefix: Buffer): string {
+  return createHash('sha256').update(`${sourceId}\n`).update(prefix).digest('hex').slice(0, 8);
+}
+
+export function cannotResume(reason: string): UsageError {
+  return new UsageError(
+    'cannot resume at this position',
+    reason,
+    'repeat the import with --overwrite instead of --resume',
+  );
 }

@@ -13,8 +13,14 @@ import {
 } from '../../cli/transfer/collection-parts.js';
 import { findSizeProblem } from '../../cli/transfer/json-lines.js';
 import type { Losses } from '../../cli/transfer/losses.js';
-import type { ImportBatch, ImportSource, Selection } from '../../cli/transfer/source.js';
-import { cannotResume, fingerprint, type SourceServer, sourceError } from '../../cli/transfer/source-server.js';
+import {
+  cannotResume,
+  fingerprint,
+  type ImportBatch,
+  type ImportSource,
+  type Selection,
+} from '../../cli/transfer/source.js';
+import { type SourceServer, sourceError } from '../../cli/transfer/source-server.js';
 import type { PutEntry } from '../../client/key-value.js';
 import { type CollectionType, isCollectionType } from '../../proto/collection-type.js';
 import { type CollectionSource, elementBytes } from '../client/elements.js';
