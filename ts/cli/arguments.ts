@@ -59,7 +59,8 @@ export function separateOptionsFromOperands(program: Command, argv: readonly str
   if (command !== undefined && command.commands.length > 0)
     return [command.name(), ...separateOptionsFromOperands(command, argv.slice(1))];
   const [firstArgument, secondArgument] = command?.registeredArguments ?? [];
-  if (command !== undefined && secondArgument?.name() === 'command') return separateProgram(command, argv.slice(1));
+  if (command !== undefined && secondArgument?.name() === 'command')
+    return separateChildCommand(command, argv.slice(1));
   if (command === undefined || firstArgument?.name() !== 'key') return [...argv];
   const remaining = argv.slice(1);
   const options = takeOptions(command, remaining);
@@ -78,8 +79,8 @@ export function separateOptionsFromOperands(program: Command, argv: readonly str
   return [command.name(), ...options, ...trailingOptions, ...remaining, ...escapedOperands];
 }
 
-/** Handles `[options] NAME [options] -- COMMAND`. Without `--`, options of the program could be taken for eraft's. */
-function separateProgram(command: Command, remaining: string[]): string[] {
+/** Handles `[options] NAME [options] -- COMMAND`. Without `--`, options of COMMAND could be taken for eraft's. */
+function separateChildCommand(command: Command, remaining: string[]): string[] {
   const options = takeOptions(command, remaining);
   const isNameEscaped = remaining[0] === '--';
   if (isNameEscaped) remaining.shift();

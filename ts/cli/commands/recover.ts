@@ -66,7 +66,7 @@ async function promptForConfirmation(io: Io): Promise<boolean> {
   return (await prompt(io, '\nType yes to continue: ')) === 'yes';
 }
 
-async function recover(flags: RecoverFlags, io: Io): Promise<ExitCode> {
+async function runRecovery(flags: RecoverFlags, io: Io): Promise<ExitCode> {
   const dir = resolveRealPath(flags.dir);
   const { recover } = await import('../../embed/recovery.js');
   let inspected: Survivor | undefined;
@@ -101,5 +101,5 @@ export function addRecoverCommand(program: CliCommand): void {
     .option('--force', 'recover despite the reported problems; any missing data is lost')
     .option('--json', 'print JSON')
     .addHelpText('after', '\nBefore you run this, read docs/how-to/operate/quorum-loss.md.')
-    .run(recover);
+    .run(runRecovery);
 }

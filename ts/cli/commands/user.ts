@@ -127,7 +127,8 @@ function whoamiOutput(identity: Whoami): CommandOutput {
 const successOutput = (notice: string): CommandOutput => ({ json: { ok: true }, text: '', notice });
 
 const add: Subcommand = (flags, name) => {
-  const [rights, times] = [parseRights(flags), parseTokenTimes(flags)];
+  const rights = parseRights(flags);
+  const times = parseTokenTimes(flags);
   if (rights.certificate && times.ttlMs !== undefined)
     throw new UsageError(
       '--certificate and --expires cannot be combined',

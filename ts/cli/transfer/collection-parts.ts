@@ -42,14 +42,17 @@ export function readStoredParts(store: Pick<KeyValue, 'scan'>, key: CollectionKe
 /** Reads a collection and divides it into parts, of which there is at least one. The last one gets `ttlMs`. */
 export async function* readParts(source: CollectionSource, ttlMs?: number): AsyncGenerator<CollectionPart, void> {
   const { key, collection } = source;
-  let [part, bytes, elements] = [0, 0, [] as Element[]];
+  let part = 0;
+  let bytes = 0;
+  let elements: Element[] = [];
   for await (const page of readAll(source)) {
     for (const element of page) {
       // Each access to a page is charged for the key, so a long key needs smaller parts.
       const size = key.length + elementBytes(element) + 4 * element.length;
       if (elements.length === PART_ELEMENTS_MAX || (bytes > 0 && bytes + size > PART_BYTES)) {
         yield { key, collection, part: part++, more: true, elements };
-        [bytes, elements] = [0, []];
+        bytes = 0;
+        elements = [];
       }
       elements.push(element);
       bytes += size;

@@ -67,13 +67,16 @@ export class Exporter {
    */
   async resumeFrom(path: string): Promise<number> {
     const { size } = await stat(path);
-    let [offset, keptBytes, snapshots] = [0, 0, 0];
+    let offset = 0;
+    let keptBytes = 0;
+    let snapshots = 0;
     try {
       for await (const lines of readLines(createReadStream(path))) {
         for (const text of lines) {
           const line = parseLine(text);
           if (offset === 0) this.#assertSameExport(line, path);
           offset += Buffer.byteLength(text) + 1;
+          // An offset beyond the size means that the line has no newline, so it was not written completely.
           if (offset > size || 'end' in line) return keptBytes;
           // All parts of a collection must come from one snapshot.
           if ('more' in line && line.more) continue;
@@ -83,7 +86,7 @@ export class Exporter {
             this.#remaining = { gt: line.key };
             keptBytes = offset;
           } else {
-            snapshots++;
+            snapshots++; // The header and each resume marker start a snapshot.
           }
         }
       }

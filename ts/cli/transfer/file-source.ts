@@ -55,7 +55,7 @@ export class FileSource implements ImportSource {
             this.#add(entry);
           }
           if (this.#openPart === undefined) this.#resumableLine = this.#nextLine + 1;
-          if (++this.#nextLine === this.#firstLine) this.#assertSameExport();
+          if (++this.#nextLine === this.#firstLine) this.#assertCanResume();
         }
         yield this.#takeBatch();
       }
@@ -83,10 +83,12 @@ export class FileSource implements ImportSource {
   }
 
   #takeBatch(): ImportBatch {
-    const [entries, parts] = [this.#entries, this.#parts];
-    [this.#entries, this.#parts] = [[], []];
+    const position = this.#nextLine < this.#firstLine ? this.#resume : this.#position();
+    const batch = { entries: this.#entries, parts: this.#parts, position };
+    this.#entries = [];
+    this.#parts = [];
     this.#partKeys.clear();
-    return { entries, parts, position: this.#nextLine < this.#firstLine ? this.#resume : this.#position() };
+    return batch;
   }
 
   #position(): string {
@@ -94,7 +96,7 @@ export class FileSource implements ImportSource {
   }
 
   /** Checks that the import can resume at the next line. A position without a fingerprint matches any input. */
-  #assertSameExport(): void {
+  #assertCanResume(): void {
     if (this.#openPart !== undefined)
       throw invalidValue(
         '--resume',
@@ -138,7 +140,8 @@ export class FileSource implements ImportSource {
 
   /** Checks that the parts of a collection are on consecutive lines, starting with part 0. */
   #trackParts(line: Line): void {
-    const [open, next] = [this.#openPart, 'part' in line && 'key' in line ? line : undefined];
+    const open = this.#openPart;
+    const next = 'part' in line && 'key' in line ? line : undefined;
     const isExpected =
       open === undefined
         ? !next?.part

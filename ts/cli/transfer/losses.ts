@@ -54,7 +54,10 @@ export class Losses {
 
   /** Records a loss, and throws unless the user has accepted it. `evidence` is the affected key, or an explanation. */
   lose(kind: LossKind, evidence?: Buffer | string): void {
-    if (this.#accepted.includes(kind)) return void this.#lost.add(kind);
+    if (this.#accepted.includes(kind)) {
+      this.#lost.add(kind);
+      return;
+    }
     const detail = Buffer.isBuffer(evidence) ? `key ${formatKey(evidence)}` : evidence;
     const isConflict = kind === 'concurrent-writes';
     const remedy = isConflict ? 'stop the applications that write, and repeat the import with --overwrite. Or, ' : '';
@@ -66,7 +69,8 @@ export class Losses {
 
   /** Returns the fields and the lines that end the summary of an import. */
   summarize(): { fields: { skipped: number; lost?: LossKind[] }; lines: string[] } {
-    const [skipped, lost] = [[...this.#skipped], [...this.#lost]];
+    const skipped = [...this.#skipped];
+    const lost = [...this.#lost];
     return {
       fields: { skipped: skipped.reduce((sum, [, count]) => sum + count, 0), ...(lost.length > 0 && { lost }) },
       lines: [
