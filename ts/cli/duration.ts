@@ -8,7 +8,7 @@ const UNIT_MS: Readonly<Record<string, number>> = { ms: 1, s: 1_000, m: 60_000, 
 /** Converts the argument `name`, such as `90s`, to milliseconds. `advice` is shown if it is invalid. */
 export function parseDuration(name: string, text: string, advice: string, minMs = 1): number {
   const [, count, unit = ''] = /^(\d+)(ms|[smhd])$/.exec(text) ?? [];
-  const ms = Number(count) * (UNIT_MS[unit] ?? 0);
+  const ms = Number(count) * (UNIT_MS[unit] ?? 0); // NaN if the text does not match
   if (Number.isSafeInteger(ms) && ms >= minMs) return ms;
   const reason =
     ms < minMs

@@ -1,5 +1,5 @@
-// Runs a cluster change that may take a long time, such as moving a shard. On a terminal it shows a live progress line;
-// otherwise it prints a single notice that it is still waiting.
+// Shows the progress of commands that may take a long time: a status line for any work, and the wait for a cluster
+// change such as moving a shard.
 import { EraftError, reworded } from '../base/errors.js';
 import type { Configuration } from '../client/admin/cluster.js';
 import type { Client } from '../client/client.js';
@@ -45,6 +45,7 @@ export function runClusterChange<R>(
   return withClient(flags, io, (client) => withProgress(client, io, runWithRetries(client)), timeoutMs);
 }
 
+/** On a terminal, shows the moving shards on a live line. Otherwise prints one notice that it is still waiting. */
 async function withProgress<R>(client: Client, io: Io, work: Promise<R>): Promise<R> {
   const { stderr } = io;
   let line = 'waiting for the cluster';
@@ -63,7 +64,7 @@ async function withProgress<R>(client: Client, io: Io, work: Promise<R>): Promis
   return await work.finally(() => clearTimeout(timer));
 }
 
-/** Shows `describe()` until `work` settles: on one live line of a terminal, and otherwise on a new line now and then. */
+/** Shows `describe()` until `work` settles: on one live line of a terminal, or else on a new line now and then. */
 export async function withStatusLine<R>({ stderr }: Io, describe: () => string, work: Promise<R>): Promise<R> {
   const refresh = () => stderr.write(CLEAR_LINE + `eraft: ${describe()}`.slice(0, (stderr.columns || 80) - 1));
   const append = () => stderr.write(`eraft: ${describe()}\n`);

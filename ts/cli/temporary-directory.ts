@@ -18,6 +18,7 @@ export class TemporaryDirectory {
     return this.#path;
   }
 
+  /** Deletes the directory if it was created. It is bound to the instance, because it is also the exit listener. */
   readonly remove = (): void => {
     if (this.#path !== undefined) removeWhileInUse(this.#path);
     this.#path = undefined;

@@ -1,5 +1,5 @@
-// The files that commands create contain data or private keys, so the CLI restricts its umask. The programs that it runs
-// for the user must not inherit that.
+// The files that commands create contain data or private keys, so the CLI restricts its umask. The programs that it
+// runs for the user must not inherit that.
 
 const OWNER_ONLY = 0o077;
 let inheritedUmask: number | undefined;

@@ -7,7 +7,7 @@ const ZIPF_THETA = 0.99;
 const SCRAMBLED_ZIPF_ITEMS = 1e10;
 const ZETA_EXACT_TERMS = 16;
 
-/** Returns the sum of 1 / rank ** theta up to `count`. An integral replaces the later terms, with an error below 0.01%. */
+/** Sums 1 / rank ** theta up to `count`. An integral replaces the later terms, with an error below 0.01%. */
 function zetaOf(count: number): number {
   const exactTerms = Math.min(count, ZETA_EXACT_TERMS);
   const integralTo = (rank: number): number => (rank + 0.5) ** (1 - ZIPF_THETA) / (1 - ZIPF_THETA);

@@ -33,7 +33,7 @@ export interface OperationSummary {
   readonly failed: number;
   /** Of the successful operations, measured from the time at which each was due. In a closed loop, it is sent then. */
   readonly latency: LatencySummary | null;
-  /** Only in an open loop: measured from sending, so it excludes the time that the operation waited in the generator. */
+  /** Only in an open loop: measured from sending, so it excludes the operation's wait in the generator. */
   readonly serviceLatency?: LatencySummary;
   /** Ranks operations that failed or never started as the slowest. A percentile that falls among them is absent. */
   readonly percentilesOfAllUs: Readonly<Record<string, number>>;

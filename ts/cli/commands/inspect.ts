@@ -38,7 +38,7 @@ function confFields(confHex: string | undefined): Field[] {
 
 /**
  * Sums the snapshots of a backup. `count` is the number of shards, and `revision` is the highest of any shard. `count`
- * and `keys` exclude the `system` group.
+ * and `keys` exclude a meta group that holds only metadata (`system`).
  */
 export function backupTotals(
   snapshots: readonly InspectedSnapshot[],
@@ -50,7 +50,7 @@ export function backupTotals(
   return { count, keys: sum(({ keys, system }) => (system ? 0 : keys)), bytes: sum(({ bytes }) => bytes), revision };
 }
 
-/** The meta group's snapshot has another time than those of the shards if it is not from the same point. */
+/** Returns whether the meta group, which holds the users, was copied at another time than the shards. */
 export function hasUnconfirmedUsers([first, second]: readonly InspectedSnapshot[]): boolean {
   return first?.system === true && second !== undefined && first.createdAtMs !== second.createdAtMs;
 }

@@ -104,6 +104,7 @@ class LockedCommand {
     return client.lock(this.#key, this.#options).finally(() => clearTimeout(timer));
   }
 
+  /** Returns the command's exit status. @throws ERAFT_LOCK_LOST once the command has been stopped for that reason. */
   async #runCommand(lock: Lock, program: string, args: readonly string[]): Promise<number> {
     const environment = { ...this.#io.environment, ERAFT_LOCK_NAME: this.#name, ERAFT_LOCK_TOKEN: String(lock.token) };
     lock.lost.throwIfAborted();

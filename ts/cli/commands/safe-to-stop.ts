@@ -14,6 +14,7 @@ async function fetchVerdict(endpoint: string, id: number, options: HttpGetOption
   const { httpGet } = await import('../http-get.js');
   try {
     const { status, body } = await httpGet(endpoint, `/v1/cluster/safe-to-stop?id=${id}`, options);
+    // Status 409 also carries a verdict: the node is not safe to stop.
     if (status === 200 || status === 409) return JSON.parse(body);
     return decodeHttpError(body) ?? new EraftError('ERAFT_UNAVAILABLE', `${endpoint} responded with status ${status}`);
   } catch (error) {

@@ -22,6 +22,7 @@ async function ttl(keyText: string, duration: string | undefined, flags: TtlFlag
   const key = keyFromArgument(keyText, flags);
   const newTtlMs = duration === undefined ? undefined : parseTtl(duration);
   const found = await withClient(flags, io, async (client) => {
+    // Unlike `getEntry`, `getMany` also accepts the key of a Redis collection.
     if (newTtlMs === undefined) return (await client.getMany([key]))[0];
     return (await client.touch(key, newTtlMs)) ? { ttlMs: newTtlMs } : undefined;
   });

@@ -28,7 +28,8 @@ async function readTransaction(argument: string | undefined, { file }: TxnFlags,
   }
 }
 
-function describeOutcome(result: object): string {
+/** Describes the result of one operation: a delete, an append, an increment or a put. */
+function describeResult(result: object): string {
   if ('deleted' in result) return `deleted ${formatCount(Number(result.deleted), 'key')}`;
   if ('length' in result) return formatCount(Number(result.length), 'byte');
   return 'value' in result ? String(result.value) : 'stored';
@@ -38,7 +39,7 @@ async function txn(argument: string | undefined, flags: TxnFlags, io: Io): Promi
   const { operations, when } = await readTransaction(argument, flags, io);
   const result = await withClient(flags, io, (client) => client.transact(operations, { when }));
   if (result.ok) {
-    const lines = result.results.map((outcome, index) => `ops[${index}]: ${describeOutcome(outcome)}`);
+    const lines = result.results.map((each, index) => `ops[${index}]: ${describeResult(each)}`);
     await writeResultLine(io, flags, result, [`revision ${result.revision}`, ...lines].join('\n'));
     return EXIT.ok;
   }

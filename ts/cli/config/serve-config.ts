@@ -72,6 +72,7 @@ function tlsOptionsFrom(values: ServeValues, settings: Settings): TlsOptions | u
       'specify --tls-cert and --tls-key. To serve without TLS: env -u ERAFT_TLS_CA eraft serve …',
     );
   const hasTls = ca || cert || key || optional || clientCerts !== 'off';
+  // The options may still be incomplete. `checkListeners` validates them.
   return hasTls ? ({ ca, cert, key, optional, clientCerts } as TlsOptions) : undefined;
 }
 

@@ -20,9 +20,9 @@ const BUDGET_BYTES_PER_PERCENT = 4 * MiB;
  * elected leader would therefore compile the leader code during the failover, which lengthened the write outage from 24
  * ms to 44 ms. Compiling eagerly costs 0.1 s at startup instead.
  *
- * V8 also allocates objects in the old generation if earlier ones from the same line of code have survived a collection,
- * as requests do that wait for a commit. After a burst of writes, all requests would then stay in memory until a full
- * collection, which made pipelined Redis reads a quarter slower.
+ * V8 also allocates objects in the old generation if earlier ones from the same line of code have survived a
+ * collection, as requests do that wait for a commit. After a burst of writes, all requests would then stay in memory
+ * until a full collection, which made pipelined Redis reads a quarter slower.
  */
 export function setV8Flags(): void {
   // If V8 does not recognize a flag, it prints a warning to stderr and ignores the flag.
@@ -35,8 +35,8 @@ export function setHeapGrowth(memoryBytes: number): void {
 }
 
 /**
- * Makes V8 optimize a function after about a sixth of the usual work. Call it once the node has started, so that the code
- * of the start is not optimized in vain.
+ * Makes V8 optimize a function after about a sixth of the usual work. Call it once the node has started, so that the
+ * code of the start is not optimized in vain.
  *
  * Much of a node's code runs once per batch. By default, it takes V8 hundreds of thousands of pipelined requests to get
  * to that code, during which a new node or leader is about 15% slower. Only Node 20 has this flag.

@@ -27,7 +27,7 @@ export const PART_ELEMENTS_MAX = 1_000;
 const PART_BYTES = 256 * KiB;
 /**
  * A shard accepts an element that fits into a page, which is 16 KiB larger than the largest value. The limit for Redis
- * is below that, so that an element can be skipped in advance. That for files is above it, so that no export is refused.
+ * is lower, so that an element can be skipped in advance. The limit for files is higher, so that no export is refused.
  */
 const ELEMENT_BYTES_MAX = { redis: LIMITS.valueBytesMax + 8 * KiB, file: LIMITS.valueBytesMax + 17 * KiB };
 const ADD_COMMANDS = { hash: 'hset', list: 'rpush', set: 'sadd', zset: 'zadd' };

@@ -118,7 +118,7 @@ export class EtcdSource implements ImportSource {
     const ttls = await this.#readLeases([...new Set(kvs.flatMap(({ lease }) => lease ?? []))]);
     return kvs.flatMap((kv) => {
       const ttlMs = kv.lease === undefined ? undefined : ttls.get(kv.lease);
-      if (kv.lease !== undefined && ttlMs === undefined) return [];
+      if (kv.lease !== undefined && ttlMs === undefined) return []; // The lease has ended since the revision.
       const [key, value] = [Buffer.from(kv.key, 'base64'), Buffer.from(kv.value ?? '', 'base64')];
       const problem = findSizeProblem(key.length, value.length);
       if (problem !== undefined) {

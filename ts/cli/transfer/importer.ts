@@ -26,7 +26,7 @@ export class Importer {
     this.#kv = kv;
   }
 
-  /** Stores all batches. After a failure it still waits for the writes in flight, so that `position` is final. */
+  /** Stores all batches. After a failure it still waits for the puts in flight, so that `position` covers them. */
   async run(batches: AsyncIterable<ImportBatch>): Promise<void> {
     // Reading is not awaited, because an idle source must not delay the report of a failure.
     await new Promise<void>((resolve) => {

@@ -5,7 +5,7 @@ import { formatCount } from '../../base/format.js';
 import { formatKey } from '../../base/format-key.js';
 import { invalidValue } from '../exit.js';
 
-/** The values of `--accept-loss`. Unlike `--skip-unsupported`, none of them leaves out a key that the import has read. */
+/** The values of `--accept-loss`. Unlike `--skip-unsupported`, none leaves out a key that the import has read. */
 const LOSSES = {
   users: 'users and their permissions',
   functions: 'Redis functions',
