@@ -2,7 +2,7 @@
 // docs/internals/replica-safety.md lists those conditions.
 import { formatIdList } from '../base/format.js';
 import type { NodeStatus, ReplicaFault } from '../proto/status.js';
-import type { Finding } from './finding.js';
+import { type Finding, idsOf } from './finding.js';
 import { type GroupHealth, isParticipating } from './group-health.js';
 
 type Cause = ReplicaFault['cause'];
@@ -18,14 +18,15 @@ const RECOVERY_ADVICE =
 function nodesWith(causes: readonly Cause[], shard: number, nodes: readonly NodeStatus[]): number[] {
   const isAffected = ({ replicaFaults = [] }: NodeStatus) =>
     replicaFaults.some((fault) => fault.shard === shard && causes.includes(fault.cause));
-  return nodes.filter(isAffected).map(({ id }) => id);
+  return idsOf(nodes.filter(isAffected));
 }
 
 /** Returns the finding for a leaderless group in which too few of the running voters take part in elections. */
 export function nonVotingFinding(group: GroupHealth, nodes: readonly NodeStatus[]): Finding | undefined {
   const { id, nodes: voters, missing } = group;
   const running = nodes.filter((node) => voters.includes(node.id) && !missing.includes(node.id));
-  const [withLoss, waiting] = [nodesWith(NEEDS_QUORUM, id, running), nodesWith(TEMPORARY, id, running)];
+  const withLoss = nodesWith(NEEDS_QUORUM, id, running);
+  const waiting = nodesWith(TEMPORARY, id, running);
   const preventQuorum = (count: number): boolean => 2 * count >= voters.length;
   if (!preventQuorum(missing.length + withLoss.length + waiting.length)) return lostDuringMoveFinding(group, nodes);
   const explanations = [
@@ -61,7 +62,7 @@ function lostDuringMoveFinding({ id, nodes: voters, learners }: GroupHealth, nod
 /** Returns the finding for a group of which no running member has intact data. */
 export function noIntactReplicaFinding(group: GroupHealth, nodes: readonly NodeStatus[]): Finding | undefined {
   const members = [...group.nodes, ...group.learners];
-  const running = nodes.filter((node) => members.includes(node.id) && isParticipating(node)).map(({ id }) => id);
+  const running = idsOf(nodes.filter((node) => members.includes(node.id) && isParticipating(node)));
   const withoutData = nodesWith(['noData', 'lost', 'refused', 'notCreated', 'retained'], group.id, nodes);
   if (running.length === 0 || !running.every((id) => withoutData.includes(id))) return undefined;
   const stopped = nodesWith(['lost', 'retained'], group.id, nodes);
