@@ -9,7 +9,7 @@ const ADVERTISE_REMEDY = 'Start each node with `--advertise HOST:PORT`, using a 
 
 export const checkAddresses: Check = function* (input) {
   const { reachableNodes, probes } = input;
-  // Reported by certificates.ts.
+  // certificates.ts reports failed TLS handshakes.
   if (reachableNodes.length === 0 && probes.some(({ isTlsFailure }) => isTlsFailure)) return undefined;
   if (reachableNodes.length === 0) {
     yield {

@@ -1,8 +1,8 @@
 // Diagnoses a cluster from its status, and suggests remedies. `eraft doctor` and the web console both display the
 // findings. trend.ts computes the points of the console's charts.
 //
-// This module also runs in the browser, so it uses no I/O, clock or Node.js API. It may import only ts/base/format.ts,
-// ts/base/fault-tolerance.ts and types from ts/proto.
+// This module also runs in the browser, so it uses no I/O, clock or Node.js API. The same holds for everything that it
+// imports.
 //
 // Start reading here, then groups.ts.
 

@@ -40,6 +40,7 @@ export function assessGroups(status: ClusterStatus): { metaGroup: GroupHealth; s
   const voters = idsOf(nodes).filter((id) => !learners.includes(id));
   const bytes = Math.max(0, ...nodes.map(({ storeBytes = 0 }) => storeBytes));
   const leader = status.leader ?? nodes.find(({ role }) => role === 'leader')?.id ?? null;
+  // The id is `META_GROUP`, whose module the web console does not bundle.
   const metaGroup = assess({ id: 1, start: '', end: null, nodes: voters, learners, leader, bytes });
   return { metaGroup, shards: status.shards?.map(assess) ?? [metaGroup] };
 }

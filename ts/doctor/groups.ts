@@ -178,6 +178,7 @@ function unreachableNodeFinding({ id }: NodeStatus, { reachableNodes }: CheckInp
   const allReports = reachableNodes.flatMap(({ peers = [] }) => peers);
   const peerReports = allReports.filter((peer) => peer.id === id);
   const address = peerReports.find((peer) => peer.address !== undefined)?.address;
+  // A node with another id that has taken over the address was probably started as the replacement.
   const successor = address && allReports.find((peer) => peer.id !== id && peer.connected && peer.address === address);
   // A replacement needs a quorum.
   if (successor && metaGroup.state !== 'down') {
