@@ -14,6 +14,7 @@ export function fromJsonBytes(json: JsonBytes): Uint8Array {
   return typeof json === 'string' ? utf8(json) : Uint8Array.from(atob(json.base64), (char) => char.charCodeAt(0));
 }
 
+/** Always uses base64, unlike the server's function of this name, which needs Node.js. */
 export function toJsonBytes(bytes: Uint8Array): JsonBytes {
   return { base64: btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join('')) };
 }

@@ -8,6 +8,7 @@ import { encodeQueryBytes, fromJsonBytes, preview } from './bytes.js';
 import { Pager, TableHead } from './components.js';
 
 const PAGE_ELEMENTS = 10;
+/** The number of fields and values that are shown of one stream entry. */
 const WORDS_MAX = 40;
 const COLUMNS = {
   hash: ['Field', 'Value'],
@@ -24,6 +25,7 @@ interface ElementPage {
   readonly cursor: string | null;
 }
 
+/** Empty until the first response. `loadedFor` is the list of cursors that `page` belongs to. */
 type LoadedPage = Partial<{ page: ElementPage; loadedFor: readonly string[]; failure: string }>;
 
 export function Elements({ storedKey }: { storedKey: JsonBytes }) {
@@ -40,6 +42,7 @@ export function Elements({ storedKey }: { storedKey: JsonBytes }) {
     );
   }, [storedKey, cursors]);
   if (page === undefined) return <p role="status">{failure ?? 'Loading…'}</p>;
+  // Going forward appends this page's cursor, and going back drops cursors. Clicks are ignored while a page loads.
   const goToPage = (index: number): void => {
     if (loadedFor === cursors) setCursors([...cursors, page.cursor ?? ''].slice(0, index));
   };

@@ -10,7 +10,6 @@ const PAGE_CHARS_MAX = 4_000_000;
 const CHANGES_MAX = 100;
 const UPDATE_INTERVAL_MS = 250;
 
-/** A key with its value. */
 export interface DisplayedEntry {
   readonly key: JsonBytes;
   /** Empty for a collection. */

@@ -36,6 +36,7 @@ export function EventsView() {
   // `pageEndIds` has the id of the last event of each preceding page.
   const [{ type, pageEndIds }, setPosition] = useState({ type: '', pageEndIds: [] as number[] });
   const before = pageEndIds.at(-1);
+  // One more event than is shown tells whether there is a next page.
   const { events, failure } = useEvents(
     `limit=${EVENTS_PER_PAGE + 1}${type && `&type=${type}`}${before ? `&before=${before}` : ''}`,
   );

@@ -1,6 +1,6 @@
 // Pretty-prints the stored values that are JSON.
 
-/** Indentation grows with the square of the depth, so more deeply nested values are not formatted. */
+/** The total indentation grows with the square of the depth, so more deeply nested values are not formatted. */
 const DEPTH_MAX = 32;
 /** A string, an empty object or array, punctuation, or white space. */
 const TOKENS = /"(?:[^"\\]|\\.)*"|[[{]\s*[\]}]|[[\]{},:]|\s+/g;

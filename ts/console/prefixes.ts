@@ -17,6 +17,7 @@ export interface PrefixPage {
   readonly next?: string;
 }
 
+/** @param from - The `next` of the previous page. */
 export async function listPrefixes(parent: string, from = ''): Promise<PrefixPage> {
   const parentBytes = unescapeKey(parent);
   const query = `prefix=${encodeQueryBytes(parentBytes)}&keysOnly=true&limit=${BATCH_KEYS}&timeout=2000`;

@@ -27,5 +27,6 @@ function currentRoute(): ConsoleRoute {
 /** Returns a link that lists the keys with `prefix`, and opens `key`. */
 export function keysLink(prefix: string, key?: string): string {
   const query = String(new URLSearchParams(key === undefined ? { prefix } : { prefix, key }));
+  // The separators / and : are valid in a fragment, and keep the link readable.
   return `#keys?${query.replace(/%2F|%3A/g, decodeURIComponent)}`;
 }

@@ -21,6 +21,7 @@ export function computeUsage(previous: ClusterStatus | undefined, current: Clust
     const elapsedMs = vitals.uptimeMs - (before?.vitals?.uptimeMs ?? 0);
     const increasePer = (periodMs: number, from: number | undefined, to: number): number | undefined =>
       from === undefined || to < from || elapsedMs <= 0 ? undefined : Math.round(((to - from) * periodMs) / elapsedMs);
+    // The milliseconds of CPU time per 100 ms are a percentage.
     cpuPercent.set(id, increasePer(100, before?.vitals?.cpuMs, vitals.cpuMs));
     const operationsBefore = new Map(before?.shardUsage?.map(({ shard, operations }) => [shard, operations]));
     for (const usage of shardUsage) {
