@@ -349,8 +349,6 @@ fn allocate(fs: &dyn FileSystem, dir: &Path, bytes: u64) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::sys::RealFileSystem;
     use crate::wal::WalOptions;
@@ -360,19 +358,7 @@ mod tests {
     /// Uses the real file system, because `measure` asks the operating system.
     fn disk_space_with_base_reserve(path: &Path) -> DiskSpace {
         let fs: Arc<dyn FileSystem> = Arc::new(RealFileSystem);
-        let options = WalOptions {
-            segment_bytes: 64 * 1024,
-            segment_bytes_first: None,
-            growth_threshold_bytes: 0,
-            tail_bytes: 4096,
-            frame_bytes_max: 4096,
-            threads: false,
-            direct_io: false,
-            busy_poll: Duration::ZERO,
-            salt: 1,
-            repair_groups: Vec::new(),
-            clock_micros: Arc::new(|| 0),
-        };
+        let options = WalOptions::stepped(64 * 1024);
         let (wal, _) = Wal::open(fs.clone(), &path.join("log"), options, Arc::new(|| ())).unwrap();
         DiskSpace::new(
             DataDir::new(fs, path.to_path_buf()),

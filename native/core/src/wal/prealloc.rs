@@ -51,9 +51,10 @@ const HALVED_BYTES_MIN: u64 = 8 * 1024 * 1024;
 /// between two chunks, unless the writer is waiting for a spare.
 const THROTTLE_DELAY: Duration = Duration::from_millis(6);
 
-/// A spare file that is still being filled with zeros. Its name has the number
-/// `Preallocator::last_number`.
+/// A spare file that is still being filled with zeros.
 struct PartialSpare {
+    /// The number in its name. A segment that is recycled meanwhile gets a higher one.
+    number: u64,
     path: PathBuf,
     file: Arc<dyn File>,
     /// The target size.
@@ -212,30 +213,36 @@ impl Preallocator {
             }
             return Ok(());
         }
+        let number = self.take_number();
+        self.add_spare(shared, number, &segment.path, segment.file.clone(), bytes)
+    }
+
+    fn take_number(&mut self) -> u64 {
         self.last_number += 1;
-        self.add_spare(shared, &segment.path, segment.file.clone(), bytes)
+        self.last_number
     }
 
     /// Zeroes one chunk of the next spare, creating the file first if necessary. Returns false if
     /// the disk is full; `disk_full` then stays set until a spare is ready.
     fn prepare_step(&mut self, shared: &SharedState) -> Result<bool, WalError> {
-        let prepared = match self.partial.take() {
+        let (number, prepared) = match self.partial.take() {
             None => {
                 let bytes = self.next_spare_bytes(shared);
-                self.create_partial(bytes)
+                let number = self.take_number();
+                (number, self.create_partial(number, bytes))
             }
-            Some(partial) => partial.zero_next_chunk(),
+            Some(partial) => (partial.number, partial.zero_next_chunk()),
         };
         let result = prepared.and_then(|partial| match partial.zeroed_bytes < partial.bytes {
             true => {
                 self.partial = Some(partial);
                 Ok(())
             }
-            false => self.add_spare(shared, &partial.path, partial.file, partial.bytes),
+            false => self.add_spare(shared, number, &partial.path, partial.file, partial.bytes),
         });
         match result {
             Err(error) if error.is_resource_exhausted() => {
-                self.remove_temporary()?;
+                self.remove_temporary(number)?;
                 let failed_bytes = self.next_spare_bytes(shared);
                 // Try half the size in the next step, unless the size is already at its minimum.
                 self.halvings += 1;
@@ -274,33 +281,35 @@ impl Preallocator {
         if bytes >= self.options.segment_bytes {
             return Ok(false);
         }
-        let mut prepared = self.create_partial(bytes);
+        let number = self.take_number();
+        let mut prepared = self.create_partial(number, bytes);
         while let Ok(partial) = &prepared
             && partial.zeroed_bytes < bytes
         {
             prepared = prepared.and_then(PartialSpare::zero_next_chunk);
         }
         let result = prepared
-            .and_then(|partial| self.add_spare(shared, &partial.path, partial.file, partial.bytes));
+            .and_then(|partial| self.add_spare(shared, number, &partial.path, partial.file, bytes));
         // A small spare does not end the disk-full state, but `add_spare` has cleared the flag.
         shared.state.lock().disk_full = true;
         match result {
-            Err(error) if error.is_resource_exhausted() => self.remove_temporary().map(|()| false),
+            Err(error) if error.is_resource_exhausted() => {
+                self.remove_temporary(number).map(|()| false)
+            }
             result => result.map(|()| true),
         }
     }
 
     /// Deletes the partial file after its preallocation failed.
-    fn remove_temporary(&self) -> Result<(), WalError> {
-        match remove_if_exists(&*self.fs, &temporary_path(&self.dir, self.last_number)) {
+    fn remove_temporary(&self, number: u64) -> Result<(), WalError> {
+        match remove_if_exists(&*self.fs, &temporary_path(&self.dir, number)) {
             Err(error) if error.is_resource_exhausted() => Ok(()), // the next `open` deletes it
             removed => removed,
         }
     }
 
-    fn create_partial(&mut self, bytes: u64) -> Result<PartialSpare, WalError> {
-        self.last_number += 1;
-        let path = temporary_path(&self.dir, self.last_number);
+    fn create_partial(&self, number: u64, bytes: u64) -> Result<PartialSpare, WalError> {
+        let path = temporary_path(&self.dir, number);
         let file = self
             .fs
             .open(&path, OpenMode::Create)
@@ -308,6 +317,7 @@ impl Preallocator {
         file.allocate(bytes)
             .map_err(WalError::io("allocate", &path))?;
         PartialSpare {
+            number,
             path,
             file,
             bytes,
@@ -343,11 +353,12 @@ impl Preallocator {
     fn add_spare(
         &self,
         shared: &SharedState,
+        number: u64,
         old_path: &Path,
         file: Arc<dyn File>,
         bytes: u64,
     ) -> Result<(), WalError> {
-        let path = spare_path(&self.dir, self.last_number);
+        let path = spare_path(&self.dir, number);
         self.fs
             .rename(old_path, &path)
             .map_err(WalError::io("rename", old_path))?;
@@ -386,5 +397,38 @@ impl PartialSpare {
         self.file.sync().map_err(WalError::io("sync", &self.path))?;
         self.zeroed_bytes += zeros.len() as u64;
         Ok(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::MemoryFileSystem;
+    use crate::wal::layout::segment_path;
+    use crate::wal::state::State;
+
+    #[test]
+    fn a_new_spare_does_not_replace_a_segment_that_was_recycled_while_it_was_zeroed() {
+        let segment_bytes = 2 * IO_CHUNK_BYTES;
+        let options = WalOptions::stepped(segment_bytes);
+        let clock = options.clock_micros.clone();
+        let shared = SharedState::new(State::default(), Arc::new(|| ()), clock);
+        let fs = Arc::new(MemoryFileSystem::new());
+        let dir = Path::new("/log");
+        fs.create_dir(dir).unwrap();
+        let mut preallocator = Preallocator::new(fs.clone(), dir.into(), options, 0);
+        preallocator.step(&shared).unwrap(); // zeroes the first half of a new spare
+
+        let path = segment_path(dir, 1);
+        let file = fs.open(&path, OpenMode::Create).unwrap();
+        let retired = Segment::new(1, path, &file, segment_bytes);
+        shared.state.lock().retired.push_back(retired);
+        preallocator.step(&shared).unwrap();
+        // The writer takes the recycled file, and renames it only after its first sync.
+        let recycled = shared.take_spare(segment_bytes).unwrap();
+
+        preallocator.step(&shared).unwrap();
+        let zeroed = shared.take_spare(segment_bytes).unwrap();
+        assert_ne!(zeroed.path, recycled.path);
     }
 }

@@ -53,6 +53,23 @@ pub struct WalOptions {
 }
 
 impl WalOptions {
+    #[cfg(test)]
+    pub(crate) fn stepped(segment_bytes: u64) -> WalOptions {
+        WalOptions {
+            segment_bytes,
+            segment_bytes_first: None,
+            growth_threshold_bytes: 0,
+            tail_bytes: 4096,
+            frame_bytes_max: 4096,
+            threads: false,
+            direct_io: false,
+            busy_poll: Duration::ZERO,
+            salt: 1,
+            repair_groups: Vec::new(),
+            clock_micros: Arc::new(|| 0),
+        }
+    }
+
     pub(super) fn validate(&self) -> Result<(), WalError> {
         let reason = if !self.segment_bytes.is_multiple_of(PAGE_BYTES as u64) {
             "segment_bytes must be a multiple of 4096"
