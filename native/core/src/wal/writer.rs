@@ -174,6 +174,8 @@ impl Writer {
                 return Ok(());
             }
             let draining = state.closing.is_some();
+            // A write may have been submitted since the step found the queue empty.
+            let is_drained = draining && state.queue.submissions().is_empty();
             // Exit, sleep or continue. Each arm yields whether the writer was idle for
             // `IDLE_TIMEOUT`.
             idle_timeout_elapsed = match outcome {
@@ -183,7 +185,7 @@ impl Writer {
                 {
                     return Ok(());
                 }
-                StepOutcome::Idle if draining && idle_timeout_elapsed => return Ok(()),
+                StepOutcome::Idle if is_drained && idle_timeout_elapsed => return Ok(()),
                 // Skip the timeout when closing, so that the next step writes the final mark frame.
                 StepOutcome::Idle if draining => true,
                 // The last write failed from resource exhaustion, such as a full disk.
