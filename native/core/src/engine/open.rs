@@ -15,7 +15,7 @@ use super::clock::Clock;
 use super::completions::Subscribers;
 use super::damage::DamageFile;
 use super::data_dir::{self, DataDir, DirWatch, LOG_DIR, STORE_DIR};
-use super::error::{EngineError, ErrorCode};
+use super::error::EngineError;
 use super::groups::{Group, Groups, META_GROUP};
 use super::identity::Identity;
 use super::identity_check::{
@@ -26,7 +26,7 @@ use super::incarnations::Incarnations;
 use super::lock::DirLock;
 use super::memory_disk::{self, memory_store};
 use super::options::Options;
-use super::os_error::{log_error, store_open_error};
+use super::os_error::{is_disk_full, log_error, store_open_error};
 use super::snapshots::archive::remove_unfinished_archives;
 use super::store_slot::{StoreFiles, StoreSlot};
 use super::users_file::UsersFile;
@@ -120,9 +120,7 @@ fn preserving_tables(
             unlisted_tables::remove_all(store_dir)
         }
         // The output of an interrupted compaction may fill the disk, and must not fail the next start.
-        Err(error) if error.code == ErrorCode::DiskFull => {
-            unlisted_tables::unlink(store_dir, links)
-        }
+        Err(error) if is_disk_full(error) => unlisted_tables::unlink(store_dir, links),
         _ => unlisted_tables::keep_deleted(store_dir),
     }
     opened
@@ -397,4 +395,23 @@ fn check_log_matches_store(
             Ok(GroupRecovery { applied, flushed, log, store_ahead: false })
         })
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::os_error::io_error;
+
+    #[test]
+    fn a_start_that_fails_on_a_full_disk_keeps_no_deleted_table() {
+        let dir = tempfile::tempdir().unwrap();
+        let table = dir.path().join("000001.sst");
+        std::fs::write(&table, "the output of an interrupted compaction").unwrap();
+        let _ = preserving_tables(dir.path(), || {
+            std::fs::remove_file(&table).unwrap();
+            let error = std::io::Error::from_raw_os_error(libc::ENOSPC);
+            Err(io_error(dir.path(), &error))
+        });
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+    }
 }

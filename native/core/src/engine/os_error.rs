@@ -55,6 +55,11 @@ pub(super) fn startup_error(dir: &Path, action: &str, error: EngineError) -> Eng
     )
 }
 
+/// Also recognizes a full disk while a directory is being opened, which is reported as ERAFT_IO.
+pub(super) fn is_disk_full(error: &EngineError) -> bool {
+    error.code == ErrorCode::DiskFull || matches!(error.errno, Some(libc::ENOSPC | libc::EDQUOT))
+}
+
 /// Returns the names in a directory, which may be missing.
 pub(super) fn list_dir(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<String>, EngineError> {
     Ok(unless_missing(dir, fs.list(dir))?.unwrap_or_default())
@@ -157,6 +162,7 @@ fn open_error(name: &str, path: &Path, error: EngineError, advice: Option<&str>)
     let data_impact = "no acknowledged write was affected";
     EngineError {
         cause: error.cause,
+        errno: error.errno,
         ..EngineError::detailed(code, &summary, &error.message, remedy, data_impact)
     }
 }
