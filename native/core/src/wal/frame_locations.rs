@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::WalError;
 use super::layout::{FrameHeader, FrameKind, SegmentHeader, segment_numbers, segment_path};
-use super::rebuild::oldest_segment_in;
+use super::replay::oldest_segment_in;
 use super::scan::FrameScanner;
 use crate::sys::{self, FileSystem};
 

@@ -12,7 +12,7 @@
 //!
 //! ```text
 //! layout, items                      the on-disk format
-//! open ─► recovery ─► scan, rebuild  startup
+//! open ─► recovery ─► scan, replay   startup
 //!  └─► repair ─► salvage, repair_state   startup with a corrupted WAL
 //! submit, rebase, remove_group ─► queue ─► writer ─► frame_builder ─► output ─► disk
 //!                                           ├─ prealloc             preallocated files
@@ -36,11 +36,11 @@ mod prealloc;
 mod queue;
 mod read;
 mod rebase;
-mod rebuild;
 mod recovery;
 mod remove_group;
 mod repair;
 mod repair_state;
+mod replay;
 mod rewrite;
 mod salvage;
 mod scan;
@@ -441,9 +441,9 @@ impl Drop for Wal {
 pub mod internals {
     pub use super::items::{CheckpointedGroup, Item, Rebase, items};
     pub use super::layout::{segment_numbers, segment_path};
-    pub use super::rebuild::Replayer;
     pub use super::repair::recover_or_repair;
     pub use super::repair_state::{GroupRepairState, IntactRange, RepairState, Stage};
+    pub use super::replay::Replayer;
     pub use super::salvage::SalvageScan;
     pub use super::scan::FrameScanner;
     pub use super::submit::parse as parse_submission;

@@ -27,8 +27,8 @@ use super::layout::{
     FrameKind, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentHeaderError, segment_path,
 };
 use super::output::SegmentOutput;
-use super::rebuild::Replayer;
 use super::repair_state::RepairState;
+use super::replay::{Replayer, oldest_segment_in};
 use super::scan::FrameScanner;
 use super::state::{Segment, State, TrackedSegment};
 use super::writer::{ActiveSegment, Position};
@@ -249,7 +249,7 @@ fn oldest_needed_segment(
             break;
         }
         if frame.header.kind == FrameKind::Checkpoint {
-            oldest = super::rebuild::oldest_segment_in(frame.items).or(oldest);
+            oldest = oldest_segment_in(frame.items).or(oldest);
         }
     }
     match oldest {

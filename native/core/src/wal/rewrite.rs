@@ -14,7 +14,7 @@
 //! Claim:   rewriting does not change which entries a group has after a crash.
 //! Why:     a segment is deleted only after the copies are durable. The copies are stored in
 //!          `Rewrite` frames, whose records never overwrite entries during recovery (see
-//!          `rebuild.rs`). Frames are written one at a time, so if an entry is overwritten while it
+//!          `replay.rs`). Frames are written one at a time, so if an entry is overwritten while it
 //!          is being copied, the new entry follows the copy in the WAL and wins.
 //! Assumes: a group is not rewritten while a write that replaces its entries is queued: an
 //!          overwrite or a snapshot installation (`Wal::rebase`). A crash would undo that write, so
