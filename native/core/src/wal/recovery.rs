@@ -62,28 +62,10 @@ pub fn recover(
     repair_state: Option<&RepairState>,
     mode: OpenMode,
 ) -> Result<Recovered, WalError> {
-    let mut replayer = Replayer::default();
-    // Without segments, the WAL is new, or a repair has moved all of its files away. See the end of
-    // this function for `repair_items`.
     let Some(&last_segment) = segment_numbers.last() else {
-        let repair_items = repair_state.map_or(Vec::new(), |repair_state| {
-            replayer.apply_salvaged_bases(repair_state)
-        });
-        let position = Position {
-            segment: 0,
-            sequence: 1,
-            previous_checksum: 0,
-        };
-        return Ok(Recovered {
-            state: State {
-                groups: replayer.finish()?,
-                repair_items,
-                ..State::default()
-            },
-            active: None,
-            position,
-        });
+        return recover_without_segments(repair_state);
     };
+    let mut replayer = Replayer::default();
     let newest = open_segment(fs, dir, last_segment, mode, &replayer)?;
     let is_writable = matches!(mode, OpenMode::Write);
     if is_writable {
@@ -93,7 +75,7 @@ pub fn recover(
     let repair_state =
         repair_state.filter(|state| state.last_intact_segment() == Some(last_segment));
     let intact = repair_state.and_then(|repair_state| repair_state.intact);
-    let mut newest_contents = read_segment(&newest)?;
+    let newest_contents = read_segment(&newest)?;
     let oldest = match intact {
         Some(intact) => intact.first_segment,
         None => oldest_needed_segment(&newest, &newest_contents, &replayer)?,
@@ -103,69 +85,71 @@ pub fn recover(
         segment_files.push(open_segment(fs, dir, number, mode, &replayer)?);
     }
     segment_files.push(newest);
-    let mut segments = BTreeMap::new();
-    // The (offset, sequence number, previous checksum) after the last recovered frame.
-    let mut end_position = None;
-    for (position, segment_file) in segment_files.iter().enumerate() {
-        let next_header = segment_files
-            .get(position + 1)
-            .map(|next_header| &next_header.header);
-        let bytes = match next_header {
-            Some(_) => read_segment(segment_file)?,
-            None => std::mem::take(&mut newest_contents),
-        };
-        let end_sequence = match next_header {
-            Some(next_header) => Some(next_header.first_sequence),
-            None => intact.map(|intact| intact.next_sequence),
-        };
-        let scanner = read_frames(segment_file, &bytes, end_sequence, &mut replayer)?;
-        if next_header.is_none() {
-            end_position = Some((scanner.offset, scanner.sequence, scanner.previous_checksum));
-            if is_writable {
-                let last_frame = scanner.last_frame_offset..scanner.offset;
-                resync_last_frame(segment_file, &bytes, last_frame)?;
-            }
-        }
-        let (number, path) = (segment_file.number, segment_file.path.clone());
-        let segment = Segment::new(number, path, &segment_file.file, segment_file.bytes);
-        segments.insert(number, TrackedSegment::new(segment));
+    for (older, next) in segment_files.iter().zip(&segment_files[1..]) {
+        let end_sequence = Some(next.header.first_sequence);
+        read_frames(older, &read_segment(older)?, end_sequence, &mut replayer)?;
     }
+    let newest = &segment_files[segment_files.len() - 1];
+    let end_sequence = intact.map(|intact| intact.next_sequence);
+    let end = read_frames(newest, &newest_contents, end_sequence, &mut replayer)?;
+    if is_writable {
+        resync_last_frame(newest, &newest_contents, end.last_frame_offset..end.offset)?;
+    }
+    let mut state = finish_replay(replayer, &segment_files, repair_state)?;
+    state.recovered_unused_bytes = newest.bytes - end.offset as u64;
+    Ok(Recovered {
+        active: Some(ActiveSegment {
+            segment: state.segments[&last_segment].segment.clone(),
+            output: SegmentOutput::buffered(newest.file.clone()),
+            salt: newest.header.salt,
+            offset: end.offset,
+            bytes: newest.bytes as usize,
+            recovered: true,
+        }),
+        position: Position {
+            segment: last_segment,
+            sequence: end.sequence,
+            previous_checksum: end.previous_checksum,
+        },
+        state,
+    })
+}
+
+/// The WAL is new, or a repair has moved all of its files away.
+fn recover_without_segments(repair_state: Option<&RepairState>) -> Result<Recovered, WalError> {
+    Ok(Recovered {
+        state: finish_replay(Replayer::default(), &[], repair_state)?,
+        active: None,
+        position: Position {
+            segment: 0,
+            sequence: 1,
+            previous_checksum: 0,
+        },
+    })
+}
+
+/// Returns the state after all frames of `segment_files` have been replayed.
+fn finish_replay(
+    mut replayer: Replayer,
+    segment_files: &[SegmentFile],
+    repair_state: Option<&RepairState>,
+) -> Result<State, WalError> {
     // A repair may have salvaged newer bases than the intact frames contain. Apply them.
     // `repair_items` is the encoding of these changes, to be written with the next checkpoint.
     let repair_items = repair_state.map_or(Vec::new(), |repair_state| {
         replayer.apply_salvaged_bases(repair_state)
     });
-    for (number, tracked_segment) in &mut segments {
-        tracked_segment.contents = replayer.take_contents(*number);
+    let mut segments = BTreeMap::new();
+    for file in segment_files {
+        let segment = Segment::new(file.number, file.path.clone(), &file.file, file.bytes);
+        let contents = replayer.take_contents(file.number);
+        segments.insert(file.number, TrackedSegment { segment, contents });
     }
-    let (offset, sequence, previous_checksum) =
-        end_position.expect("at least one segment was read");
-    let groups = replayer.finish()?;
-    let newest = segment_files.pop().expect("at least one segment was read");
-    let active = ActiveSegment {
-        segment: segments[&last_segment].segment.clone(),
-        output: SegmentOutput::buffered(newest.file),
-        salt: newest.header.salt,
-        offset,
-        bytes: newest.bytes as usize,
-        recovered: true,
-    };
-    let position = Position {
-        segment: last_segment,
-        sequence,
-        previous_checksum,
-    };
-    Ok(Recovered {
-        state: State {
-            groups,
-            segments,
-            // The space after the last frame. It is truncated when the next segment starts.
-            recovered_unused_bytes: newest.bytes - offset as u64,
-            repair_items,
-            ..State::default()
-        },
-        active: Some(active),
-        position,
+    Ok(State {
+        groups: replayer.finish()?,
+        segments,
+        repair_items,
+        ..State::default()
     })
 }
 
