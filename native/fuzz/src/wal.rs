@@ -110,7 +110,7 @@ fn open_and_repair(bytes: &mut [u8]) -> bool {
     // With a non-empty list of groups, `open` repairs a corrupted WAL and reports those groups as
     // damaged. With an empty list, corruption is an error. Any number will do as the repair id, so
     // `SALT` is reused.
-    let open = |groups: &[u32]| recover_or_repair(&fs, dir, list_segments, (groups, SALT));
+    let open = |groups: &[u32]| recover_or_repair(&fs, dir, list_segments, groups, SALT);
     open(&[1])
         .map(|_| drop(open(&[]).unwrap()))
         .map_err(|error| {

@@ -8,7 +8,7 @@
 //! This module does not interpret records, and does not decide when to compact or whether a replica
 //! may vote. Its clock and its only random value come from `WalOptions`.
 //!
-//! May import: `record`, `sys`, `panics`.
+//! May import: `bytes`, `record`, `sys`, `panics`.
 //!
 //! ```text
 //! layout, items                      the on-disk format
@@ -216,7 +216,7 @@ impl Wal {
         to: u64,
         bytes_max: usize,
     ) -> Result<Vec<u8>, WalError> {
-        read::read(&self.shared, group_id, (from, to), bytes_max)
+        read::read(&self.shared, group_id, from, to, bytes_max)
     }
 
     /// Allows the WAL to discard a group's entries up to `index`, which must all be applied to the
@@ -290,9 +290,11 @@ impl Wal {
             "step() requires a WAL without background threads"
         );
         let work = || -> Result<bool, WalError> {
-            // The second argument is `idle_timeout_elapsed`. It is always true, because there is no
-            // idle timer without threads.
-            let outcome = self.writer.lock().step(&self.shared, true)?;
+            let idle_timeout_elapsed = true; // there is no idle timer without threads
+            let outcome = self
+                .writer
+                .lock()
+                .step(&self.shared, idle_timeout_elapsed)?;
             Ok(outcome == StepOutcome::Progress || self.preallocator.lock().step(&self.shared)?)
         };
         work().unwrap_or_else(|error| {

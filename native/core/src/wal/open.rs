@@ -31,9 +31,13 @@ pub fn open(
     let list_files = || fs.list(dir).map_err(WalError::io("list", dir));
     let list_segments = || Ok(segment_numbers(&list_files()?));
     // The random `salt` makes the names of quarantined files unique.
-    let repair_options = (&options.repair_groups[..], options.salt);
-    let (recovered, repair_state) =
-        repair::recover_or_repair(&*fs, dir, list_segments, repair_options)?;
+    let (recovered, repair_state) = repair::recover_or_repair(
+        &*fs,
+        dir,
+        list_segments,
+        &options.repair_groups,
+        options.salt,
+    )?;
     let mut state = recovered.state;
     // Cache the space that all groups' Raft configurations take in a checkpoint.
     state.total_conf_item_bytes = state.sum_conf_item_bytes();

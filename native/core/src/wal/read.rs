@@ -33,10 +33,11 @@ impl ReadRun {
 pub fn read(
     shared: &SharedState,
     group: u32,
-    (from, to): (u64, u64),
+    from: u64,
+    to: u64,
     bytes_max: usize,
 ) -> Result<Vec<u8>, WalError> {
-    let (runs, tail) = locate(shared, group, (from, to), bytes_max)?;
+    let (runs, tail) = locate(shared, group, from, to, bytes_max)?;
     let mut out = Vec::new();
     for run in &runs {
         read_run(group, run, &mut out)?;
@@ -52,7 +53,8 @@ pub fn read(
 fn locate(
     shared: &SharedState,
     group_id: u32,
-    (from, to): (u64, u64),
+    from: u64,
+    to: u64,
     bytes_max: usize,
 ) -> Result<(Vec<ReadRun>, Vec<Chunk>), WalError> {
     let state = shared.state.lock();

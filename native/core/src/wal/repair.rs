@@ -95,13 +95,14 @@ impl SegmentInfo {
 /// `segment_numbers` lists all segments in ascending order. `previous_state` is the repair state of
 /// an earlier corruption. `error` is the error with which recovery failed. `known_groups` are
 /// reported as damaged even if the scan finds no trace of them.
-pub fn plan(
+fn plan(
     fs: &dyn FileSystem,
     dir: &Path,
     segment_numbers: &[u64],
     previous_state: Option<&RepairState>,
     error: &WalError,
-    (known_groups, repair_id): (&[u32], u64),
+    known_groups: &[u32],
+    repair_id: u64,
 ) -> Result<RepairState, WalError> {
     let read_results = segment_numbers
         .iter()
@@ -145,8 +146,8 @@ pub fn plan(
     groups.extend(known_groups);
     let group_repair_state = |group: u32| {
         let previous = previous.iter().find(|previous| previous.group == group);
-        let scans = (&full_scan, &damaged_scan);
-        salvaged_repair_state(group, previous, scans, &checkpoint, error)
+        let is_exact = damaged_scan.is_exact(group);
+        salvaged_repair_state(group, previous, &full_scan, is_exact, &checkpoint, error)
     };
     Ok(RepairState {
         stage: Stage::Planned,
@@ -209,7 +210,7 @@ fn intact_range(
 
 /// Moves the segments after the intact range to their quarantine paths, and copies the segment in
 /// which the range ends. Idempotent.
-pub fn quarantine(
+fn quarantine(
     fs: &dyn FileSystem,
     dir: &Path,
     repair_state: &mut RepairState,
@@ -252,7 +253,8 @@ pub fn recover_or_repair(
     fs: &dyn FileSystem,
     dir: &Path,
     list_segments: impl Fn() -> Result<Vec<u64>, WalError>,
-    (known_groups, repair_id): (&[u32], u64),
+    known_groups: &[u32],
+    repair_id: u64,
 ) -> Result<(Recovered, Option<RepairState>), WalError> {
     let mut repair_state = RepairState::read(fs, dir)?;
     if let Some(repair_state) = &mut repair_state {
@@ -262,9 +264,16 @@ pub fn recover_or_repair(
         |state: Option<&RepairState>| recover(fs, dir, &list_segments()?, state, OpenMode::Write);
     let mut recovered = match recover_with(repair_state.as_ref()) {
         Err(error @ WalError::Corrupted { .. }) if !known_groups.is_empty() => {
-            let (segments, previous) = (list_segments()?, repair_state.as_ref());
-            let options = (known_groups, repair_id);
-            let mut planned = plan(fs, dir, &segments, previous, &error, options)?;
+            let previous = repair_state.as_ref();
+            let mut planned = plan(
+                fs,
+                dir,
+                &list_segments()?,
+                previous,
+                &error,
+                known_groups,
+                repair_id,
+            )?;
             planned.write(fs, dir)?;
             quarantine(fs, dir, &mut planned)?;
             recover_with(Some(repair_state.insert(planned)))?
@@ -308,7 +317,8 @@ fn apply_repair_state(recovered: &mut Recovered, repair_state: &RepairState) {
 fn salvaged_repair_state(
     group: u32,
     previous: Option<&GroupRepairState>,
-    (full_scan, damaged_scan): (&SalvageScan, &SalvageScan),
+    full_scan: &SalvageScan,
+    is_exact: bool,
     checkpoint: &Checkpoint,
     error: &WalError,
 ) -> GroupRepairState {
@@ -352,8 +362,7 @@ fn salvaged_repair_state(
             highest_term: term,
             highest_term_vote: vote,
             // True if the group cannot have acknowledged anything beyond these values.
-            is_exact: damaged_scan.is_exact(group)
-                && unrepaired.is_none_or(|previous| previous.damage.is_exact),
+            is_exact: is_exact && unrepaired.is_none_or(|previous| previous.damage.is_exact),
         },
         base,
         conf: conf.map(|(index, conf)| (*index, conf.clone())),
