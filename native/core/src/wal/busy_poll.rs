@@ -71,15 +71,16 @@ impl BusyPoller {
         let (mut waited, mut preemptions) = (Duration::ZERO, 0);
         while !has_work() && waited < self.max_duration && preemptions < PREEMPTIONS_MAX {
             thread::yield_now();
-            let previously_waited = std::mem::replace(&mut waited, idle_since.elapsed());
+            let round = idle_since.elapsed() - waited;
+            waited += round;
             // Other threads used the rest of a longer round.
-            self.polled += PREEMPTION_THRESHOLD.min(waited - previously_waited);
-            if waited - previously_waited > TIME_SLICE {
+            self.polled += PREEMPTION_THRESHOLD.min(round);
+            if round > TIME_SLICE {
                 self.backoff_waits = BACKOFF_MAX.min(2.0 * self.backoff_waits);
                 self.waits_to_skip = self.backoff_waits as u32;
                 return;
             }
-            preemptions += u8::from(waited - previously_waited > PREEMPTION_THRESHOLD);
+            preemptions += u8::from(round > PREEMPTION_THRESHOLD);
         }
     }
 

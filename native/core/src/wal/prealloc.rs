@@ -161,7 +161,7 @@ impl Preallocator {
     /// The store has priority for disk space, because the log can only be compacted up to the index
     /// that the store has flushed.
     fn free_space_for_store(&mut self, shared: &SharedState) -> Result<bool, WalError> {
-        let (retired, mut large_spares) = {
+        let (retired, large_spares) = {
             let mut state = shared.state.lock();
             let is_large = |spare: &mut Spare| spare.bytes > SMALL_SEGMENT_BYTES;
             (
@@ -174,7 +174,7 @@ impl Preallocator {
         for segment in &retired {
             self.recycle(shared, segment, /* needs_spare */ false)?;
         }
-        for spare in large_spares.drain(..) {
+        for spare in large_spares {
             remove_if_exists(&*self.fs, &spare.path)?;
         }
         self.discard_partial()?;

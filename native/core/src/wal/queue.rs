@@ -89,6 +89,8 @@ impl SubmissionQueue {
         self.votes.retain(|pending| *pending != group);
     }
 
+    /// Records that the terms and votes up to `wal_seq` are durable. A group stays in `votes` if it
+    /// has submitted a newer one since.
     pub fn on_votes_durable(&mut self, wal_seq: u64, has_newer_vote: impl Fn(&u32) -> bool) {
         self.votes.retain(has_newer_vote);
         self.durable_votes_seq = wal_seq;
@@ -103,6 +105,7 @@ impl SubmissionQueue {
         &self.votes
     }
 
+    /// The size of the records of all queued submissions.
     pub fn bytes(&self) -> usize {
         self.bytes
     }

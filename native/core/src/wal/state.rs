@@ -425,12 +425,12 @@ impl SharedState {
 
     /// Records whether writes are failing for lack of disk space, quota, file descriptors or
     /// memory, and calls `notify`.
-    pub fn set_write_blocked(&self, is_blocked: bool) {
-        self.state.lock().last_write_failed = is_blocked;
+    pub fn set_last_write_failed(&self, has_failed: bool) {
+        self.state.lock().last_write_failed = has_failed;
         (self.notify)();
     }
 
-    /// Stores the first fatal error and stops all writing. A failed write is never retried, because
+    /// Stores the first fatal error and stops all writing. Nothing is retried, because
     /// after a failed fsync the kernel may mark the lost pages clean and let the next fsync
     /// succeed.
     pub fn fail(&self, error: WalError) {

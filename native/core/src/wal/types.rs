@@ -115,7 +115,7 @@ pub struct Batch {
     pub records: Vec<u8>,
 }
 
-/// A log base.
+/// The entry after which a group's log starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Base {
     pub index: u64,
@@ -227,7 +227,7 @@ pub struct WalProgress {
     pub bytes: u64,
     /// Record bytes that are submitted but not yet durable.
     pub queued_bytes: usize,
-    /// How long the caller has been waiting for the sync in progress.
+    /// How long the sync in progress has been running. Zero if there is none.
     pub sync_pending_micros: u64,
     /// True if the WAL cannot prepare a segment or write a frame, usually because the disk is full.
     /// The caller should reject new writes while it is set.

@@ -24,7 +24,7 @@ use std::time::Duration;
 use super::busy_poll::BusyPoller;
 use super::frame_builder::{self, Frame, NextFrame};
 use super::layout::{
-    self, FRAME_HEADER_BYTES, FRAME_OVERHEAD_BYTES, FrameHeader, FrameKind, IndexRange,
+    FRAME_HEADER_BYTES, FRAME_OVERHEAD_BYTES, FrameHeader, FrameKind, IndexRange,
     SEGMENT_HEADER_BYTES, SegmentHeader, commit_checksum, encode_trailer, segment_path,
 };
 use super::output::SegmentOutput;
@@ -169,7 +169,7 @@ impl Writer {
                 shared.polled_micros.store(polled_micros, Ordering::Relaxed);
             }
             let mut state = shared.state.lock();
-            // `Abandon` closes at once. Any other mode first drains the queue.
+            // `Abandon` closes at once. `Drain` first writes the queue.
             if state.failure.is_some() || state.closing == Some(ShutdownMode::Abandon) {
                 return Ok(());
             }
@@ -230,10 +230,9 @@ impl Writer {
     ) -> Result<StepOutcome, WalError> {
         let result = self.try_step(shared, idle_timeout_elapsed);
         let is_resource_exhausted = result.as_ref().is_err_and(WalError::is_resource_exhausted);
-        if is_resource_exhausted
-            != std::mem::replace(&mut self.is_resource_exhausted, is_resource_exhausted)
-        {
-            shared.set_write_blocked(is_resource_exhausted);
+        if is_resource_exhausted != self.is_resource_exhausted {
+            self.is_resource_exhausted = is_resource_exhausted;
+            shared.set_last_write_failed(is_resource_exhausted);
         }
         match result {
             Err(_) if is_resource_exhausted => Ok(StepOutcome::Blocked),
@@ -447,8 +446,8 @@ impl Writer {
             .flat_map(|slice| record::records_without_checksum_check(slice));
         let checksums = views.map(|view| view.expect("submit has validated the record").checksum());
         // The frame's checksum covers the header, the items and the checksum of each record.
-        let checksum = layout::commit_checksum(&header, items, checksums);
-        let trailer = layout::encode_trailer(checksum);
+        let checksum = commit_checksum(&header, items, checksums);
+        let trailer = encode_trailer(checksum);
         let mut slices = Vec::with_capacity(records.len() + 4);
         slices.extend([IoSlice::new(&header), IoSlice::new(items)]);
         slices.extend(records.iter().map(|slice| IoSlice::new(slice)));
@@ -533,7 +532,7 @@ impl Writer {
         self.needs_mark = false;
         if let Some(old_segment) = old_segment {
             match seal(old_segment, old_position) {
-                // optional: a seal only helps to detect a lost segment
+                // The seal is optional: it only helps to detect a lost segment.
                 Err(error) if error.is_resource_exhausted() => {}
                 result => result?,
             }
