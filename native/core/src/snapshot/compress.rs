@@ -1,4 +1,4 @@
-//! LZ4 block compression of the chunks of a Raft snapshot file, using the LZ4 library that RocksDB
+//! LZ4 block compression of the chunks of a snapshot, using the LZ4 library that RocksDB
 //! already links. Compressing takes less time than it saves in disk and network I/O. `raw` is
 //! uncompressed data, and `stored` is data as it appears in the file.
 

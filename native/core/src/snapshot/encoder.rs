@@ -1,4 +1,4 @@
-//! Encodes rows into the parts of a snapshot, for a file or a backup stream.
+//! Encodes rows into the parts of a snapshot, for a file, a replica or a backup.
 
 use super::SnapshotError;
 use super::compress::compress;
@@ -30,8 +30,8 @@ impl Encoder {
             ));
         }
         let encoded = header.encode();
-        // The header ends with its checksum and four zero bytes.
         let mut trailer = Trailer::default();
+        // The header ends with its checksum and four zero bytes.
         trailer.add_part(u32_at(&encoded, encoded.len() - 8));
         out.extend_from_slice(&encoded);
         Ok(Encoder {

@@ -25,12 +25,14 @@ pub const HEADER_BYTES_MIN: usize = 16 + HEADER_SUFFIX_BYTES;
 const HEADER_BYTES_MAX: usize =
     HEADER_FIXED_BYTES + CONF_BYTES_MAX + 2 * KEY_BYTES_MAX + HEADER_SUFFIX_BYTES;
 const HEADER_MAGIC: [u8; 8] = *b"ERAFTSNP";
+/// The largest safe integer in JavaScript.
+const INTEGER_MAX: u64 = (1 << 53) - 1;
 
 /// A random id that distinguishes snapshots, even those with the same index and term.
 pub type SnapshotId = [u8; 16];
 
-/// The node that made a backup file, and its incarnation at that time. A copy of the cluster has the
-/// same ids, but other incarnations.
+/// The node that made a backup file, and its incarnation at that time. A copy of the cluster has
+/// the same ids, but other incarnations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Origin {
     pub node: u64,
@@ -248,9 +250,6 @@ impl Header {
             && (self.end.is_empty() || self.start < self.end)
     }
 }
-
-/// The largest safe integer in JavaScript.
-const INTEGER_MAX: u64 = (1 << 53) - 1;
 
 /// Returns the length of the header that starts with `bytes`, which must have at least
 /// `HEADER_BYTES_MIN` bytes. Checks the length's range, but not the checksum. An error is a byte

@@ -88,10 +88,6 @@ impl Reader {
         self.summary
     }
 
-    pub fn path(&self) -> &Path {
-        &self.path
-    }
-
     /// Returns the total size of all parts.
     pub fn bytes(&self) -> u64 {
         self.end() - self.offsets[0]
@@ -115,8 +111,8 @@ impl Reader {
             .map_err(SnapshotError::io("read", &self.path))
     }
 
-    /// Restarts `verify_next` at the first part.
-    pub fn rewind(&mut self) {
+    /// Restarts `verify_next` at the first part, and frees its buffers.
+    fn rewind(&mut self) {
         self.verifier = Verifier::new(&self.path, self.offsets[0]);
         self.verified_parts = 0;
         self.part_buffer = Vec::new();

@@ -2,7 +2,7 @@
 //!
 //! SAFETY: an installed snapshot is exactly the snapshot that was created.
 //! Claim:   a sequence of parts for which `is_complete` returns true is identical to the output of
-//!          one `Writer`.
+//!          one `Encoder`.
 //! Why:     every byte of a part is covered by its checksum or must be zero. Chunks are numbered
 //!          from 0. The trailer holds the chunk and row counts, and a checksum over the checksums
 //!          of the header and all chunks, in order. A missing, duplicated or foreign chunk changes

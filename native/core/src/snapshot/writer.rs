@@ -92,11 +92,11 @@ impl Writer {
     ///          abandoned.
     /// Tested:  tests/snapshot/archive.rs, at every file operation.
     pub fn finish(self, fs: &dyn FileSystem) -> Result<Summary, SnapshotError> {
-        // `tail` receives the last chunk, if rows are still buffered, and the trailer.
-        let mut tail = Vec::new();
-        let summary = self.encoder.finish(&mut tail);
+        // `rest` receives the last chunk, if rows are still buffered, and the trailer.
+        let mut rest = Vec::new();
+        let summary = self.encoder.finish(&mut rest);
         let (from, to) = (&self.temp_path, &self.path);
-        sys::write_all_at(&*self.file, self.written_bytes, &mut [IoSlice::new(&tail)])
+        sys::write_all_at(&*self.file, self.written_bytes, &mut [IoSlice::new(&rest)])
             .map_err(SnapshotError::io("write", from))?;
         self.file.sync().map_err(SnapshotError::io("sync", from))?;
         fs.rename(from, to)
