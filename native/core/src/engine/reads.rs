@@ -67,6 +67,14 @@ pub(crate) enum ReadMode<'m> {
     Conditional(ReadCondition),
 }
 
+/// The outcome of reading one batch from memory.
+enum BatchOutcome<'s> {
+    Served,
+    /// A read thread can serve the batch from this snapshot.
+    Missed(&'s ReadSnapshot),
+    Failed(StoreError),
+}
+
 /// A frame starts with `{ length u32, tag u32 }`. The payload follows, padded to a multiple of 8
 /// bytes.
 const FRAME_HEADER_BYTES: usize = 8;
@@ -130,7 +138,7 @@ impl ReadPool {
         // `None` if the group has no state on this node.
         let snapshot = self.store.get().read_snapshot(group);
         scratch.clear();
-        let mut later_responses = Vec::new();
+        let mut unserved = Vec::new();
         let mut largest_response = FRAME_HEADER_BYTES;
         let mut read_budget = INLINE_READ_BYTES_MAX;
         while !frames.is_empty() {
@@ -147,16 +155,18 @@ impl ReadPool {
                 EngineError::bad_request("read: a frame extends past the end of the buffer")
             })?;
             scratch.resize(start + FRAME_HEADER_BYTES, 0);
-            // `Ok(None)`: served from memory. `Ok(Some(snapshot))`: left to a read thread.
             let outcome = match &snapshot {
-                None => Err(StoreError::WrongShard),
+                None => BatchOutcome::Failed(StoreError::WrongShard),
                 Some(snapshot) => {
-                    let outcome =
-                        self.read_batch((group, snapshot), batch, mode, &mut read_budget, scratch);
-                    outcome.map(|done| (!done).then(|| snapshot.clone()))
+                    match self.read_batch(group, snapshot, batch, mode, &mut read_budget, scratch) {
+                        Ok(true) => BatchOutcome::Served,
+                        Ok(false) => BatchOutcome::Missed(snapshot),
+                        Err(error) => BatchOutcome::Failed(error),
+                    }
                 }
             };
-            if !matches!(outcome, Ok(None)) {
+            let is_served = matches!(outcome, BatchOutcome::Served);
+            if !is_served {
                 scratch.truncate(start + FRAME_HEADER_BYTES);
             }
             finish_frame(scratch, start, tag);
@@ -168,32 +178,44 @@ impl ReadPool {
                 break;
             }
             largest_response = largest_response.max(scratch.len() - start);
-            match outcome {
-                Ok(None) => {}
-                Ok(Some(snapshot)) => later_responses.push((tag, Ok((snapshot, batch)))),
-                Err(error) => later_responses.push((tag, Err(EngineError::from(error)))),
+            if !is_served {
+                unserved.push((tag, batch, outcome));
             }
         }
         out[..scratch.len()].copy_from_slice(scratch);
-        for (tag, batch) in later_responses {
-            let ReadMode::QueueMisses(completions) = mode else {
-                break;
-            };
-            match batch {
-                Err(error) => completions.reject(tag, &error),
-                Ok((snapshot, batch)) => {
-                    let batch = batch.to_vec();
-                    self.submit(ReadRequest::Read { snapshot, batch }, tag, completions)
-                }
+        if let ReadMode::QueueMisses(completions) = mode {
+            for (tag, batch, outcome) in unserved {
+                self.respond_later(tag, batch, outcome, completions);
             }
         }
         Ok(Output::Written(scratch.len()))
     }
 
+    fn respond_later(
+        &self,
+        tag: u32,
+        batch: &[u8],
+        outcome: BatchOutcome<'_>,
+        completions: &Arc<CompletionQueues>,
+    ) {
+        match outcome {
+            BatchOutcome::Served => {}
+            BatchOutcome::Missed(snapshot) => {
+                let request = ReadRequest::Read {
+                    snapshot: snapshot.clone(),
+                    batch: batch.to_vec(),
+                };
+                self.submit(request, tag, completions);
+            }
+            BatchOutcome::Failed(error) => completions.reject(tag, &error.into()),
+        }
+    }
+
     /// Reads one batch from memory. Returns false after a miss.
     fn read_batch(
         &self,
-        (group, snapshot): (u32, &ReadSnapshot),
+        group: u32,
+        snapshot: &ReadSnapshot,
         batch: &[u8],
         mode: ReadMode<'_>,
         budget_bytes: &mut usize,
@@ -241,7 +263,8 @@ impl ReadPool {
         true
     }
 
-    /// A scrub returns to the end of the queue after each step, so that it delays no read for long.
+    /// Serves a request, or one step of a scrub. A scrub returns to the end of the queue after each
+    /// step, so that it delays no read for long.
     fn advance(&self, request: ReadRequest, responder: Responder) {
         let ReadRequest::Scrub(mut scrub) = request else {
             return responder.respond_with(|out| self.serve(request, out));
@@ -253,18 +276,23 @@ impl ReadPool {
                 let length = (keys.start.len() as u32).to_le_bytes();
                 responder.respond(Ok([&length[..], &keys.start, &keys.end].concat()));
             }
-            // A peer discards its store on this result, so also look for damage that the cache hides,
-            // within the limits in `checksums.rs`. It has no key range, so it is only recorded. The
-            // caller checks that record before it confirms anything.
-            Ok(ScrubStep::Intact) if !self.store.damage.is_store_damaged() => {
-                responder.respond(
-                    match self.store.get().verify_files().map_err(EngineError::from) {
-                        Err(error) if !self.store.damage.report(&error, |_| ()) => Err(error),
-                        _ => Ok([]),
-                    },
-                );
-            }
-            ended => responder.respond(ended.map(|_| []).map_err(EngineError::from)),
+            Ok(ScrubStep::Intact) => responder.respond_with(|_| self.verify_files()),
+            Err(error) => responder.respond_with(|_| Err(error.into())),
+        }
+    }
+
+    /// A peer discards its store once a scrub has found this one intact, so this also looks for
+    /// damage that the cache hides, within the limits in `checksums.rs`. Such damage has no key
+    /// range, so it is only recorded. The scrub's caller checks that record before it confirms
+    /// anything.
+    fn verify_files(&self) -> Result<(), EngineError> {
+        let damage = &self.store.damage;
+        if damage.is_store_damaged() {
+            return Ok(());
+        }
+        match self.store.get().verify_files().map_err(EngineError::from) {
+            Err(error) if !damage.report(&error, |_| ()) => Err(error),
+            _ => Ok(()),
         }
     }
 
