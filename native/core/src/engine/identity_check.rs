@@ -6,7 +6,6 @@ use super::cause::Cause;
 use super::data_dir::{IDENTITY_FILE, LOG_DIR, RESTORING_FILE, STORE_DIR, remove_restore_marker};
 use super::error::{EngineError, ErrorCode};
 use super::identity::Identity;
-use super::incarnations::{INCARNATIONS_FILE, Incarnations};
 use super::options::Options;
 use super::os_error::{io_error, list_dir};
 use crate::sys::FileSystem;
@@ -14,27 +13,6 @@ use crate::sys::FileSystem;
 /// Returns true if a node has ever been started in `dir`.
 pub(super) fn has_identity_file(fs: &dyn FileSystem, dir: &Path) -> Result<bool, EngineError> {
     has_file(fs, dir, IDENTITY_FILE)
-}
-
-/// Begins a new incarnation, and records it durably if `track_incarnations` is set. Call this
-/// before the node sends any message.
-pub(super) fn begin_incarnation(
-    fs: &dyn FileSystem,
-    dir: &Path,
-    options: &Options,
-) -> Result<Incarnations, EngineError> {
-    let mut incarnations = match options.track_incarnations {
-        true => Incarnations::read(fs, dir)?,
-        false => Incarnations::default(),
-    };
-    // The WAL's salt and the snapshot ids also come from `entropy_seed`. The rotation gives this id
-    // a different value.
-    incarnations.begin(options.entropy_seed().rotate_left(16));
-    if options.track_incarnations {
-        let written = incarnations.write(fs, dir);
-        written.map_err(|e| io_error(&dir.join(INCARNATIONS_FILE), &e))?;
-    }
-    Ok(incarnations)
 }
 
 /// Reads and validates the directory's identity, or creates one if the directory is empty.
@@ -107,18 +85,17 @@ pub(super) fn incomplete_dir_error(dir: &Path, cause: Cause, reason: &str) -> En
     .with_cause(cause)
 }
 
-/// Checks that `dir` is already an initialized data directory, that is, has the file with the
-/// node's identity.
+/// Checks that `dir` has a valid identity file.
 ///
 /// @throws ERAFT_DATA_MISSING
-pub(super) fn require_store(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
+pub(super) fn require_identity(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
     match Identity::read(fs, dir)? {
         Some(_) => Ok(()),
         None => Err(no_store_error(dir)),
     }
 }
 
-pub(super) fn no_store_error(dir: &Path) -> EngineError {
+fn no_store_error(dir: &Path) -> EngineError {
     EngineError::detailed(
         ErrorCode::DataMissing,
         &format!("there is no store in {}", dir.display()),

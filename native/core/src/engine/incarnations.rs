@@ -20,7 +20,9 @@ use parking_lot::{Mutex, MutexGuard};
 use super::data_dir::DataDir;
 use super::error::EngineError;
 use super::groups::Groups;
-use super::os_error::{unless_missing, write_error};
+use super::options::Options;
+use super::os_error::{io_error, unless_missing, write_error};
+use crate::bytes::{u32_at, u64_at};
 use crate::sys::{self, FileSystem};
 
 pub const INCARNATIONS_FILE: &str = "incarnations";
@@ -98,24 +100,44 @@ impl Incarnations {
 
     pub fn decode(bytes: &[u8]) -> Option<Incarnations> {
         let (body, checksum) = bytes.split_last_chunk::<4>()?;
-        let u32_at = |at: usize| Some(u32::from_le_bytes(body.get(at..at + 4)?.try_into().ok()?));
+        let (header, rest) = body.split_at_checked(HEADER_BYTES)?;
         if crc32c::crc32c(body) != u32::from_le_bytes(*checksum)
             || !body.starts_with(&MAGIC)
-            || u32_at(8)? != VERSION
+            || u32_at(header, 8) != VERSION
         {
             return None;
         }
         let [count, record_length, reason_length] =
-            [u32_at(12)?, u32_at(16)?, u32_at(20)?].map(|n| n as usize);
-        let (ids, rest) = body.get(HEADER_BYTES..)?.split_at_checked(count * 8)?;
+            [12, 16, 20].map(|offset| u32_at(header, offset) as usize);
+        let (ids, rest) = rest.split_at_checked(count * 8)?;
         let (record, rest) = rest.split_at_checked(record_length)?;
-        let decode_u64 = |bytes: &[u8]| u64::from_le_bytes(bytes.try_into().expect("eight bytes"));
         (rest.len() == reason_length).then(|| Incarnations {
-            ids: ids.chunks_exact(8).map(decode_u64).collect(),
+            ids: ids.chunks_exact(8).map(|id| u64_at(id, 0)).collect(),
             membership_record: record.to_vec(),
             rollback_reason: (!rest.is_empty()).then(|| String::from_utf8_lossy(rest).into_owned()),
         })
     }
+}
+
+/// Begins a new incarnation, and records it durably if `track_incarnations` is set. Call this
+/// before the node sends any message.
+pub(super) fn begin_incarnation(
+    fs: &dyn FileSystem,
+    dir: &Path,
+    options: &Options,
+) -> Result<Incarnations, EngineError> {
+    let mut incarnations = match options.track_incarnations {
+        true => Incarnations::read(fs, dir)?,
+        false => Incarnations::default(),
+    };
+    // The WAL's salt and the snapshot ids also come from `entropy_seed`. The rotation gives this id
+    // a different value.
+    incarnations.begin(options.entropy_seed().rotate_left(16));
+    if options.track_incarnations {
+        let written = incarnations.write(fs, dir);
+        written.map_err(|e| io_error(&dir.join(INCARNATIONS_FILE), &e))?;
+    }
+    Ok(incarnations)
 }
 
 /// The incarnations file of an open engine. Locks are taken in the order of the fields.

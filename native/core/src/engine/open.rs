@@ -19,10 +19,9 @@ use super::error::EngineError;
 use super::groups::{Group, Groups, META_GROUP};
 use super::identity::Identity;
 use super::identity_check::{
-    begin_incarnation, has_identity_file, incomplete_dir_error, load_or_create_identity,
-    require_store,
+    has_identity_file, incomplete_dir_error, load_or_create_identity, require_identity,
 };
-use super::incarnations::Incarnations;
+use super::incarnations::{Incarnations, begin_incarnation};
 use super::lock::DirLock;
 use super::memory_disk::{self, memory_store};
 use super::options::Options;
@@ -78,10 +77,10 @@ pub(crate) fn open(
 ) -> Result<(OpenedDir, Vec<GroupRecovery>), EngineError> {
     let dir = options.dir.clone();
     let fs = memory_disk::file_system(options.memory_disk.as_deref())?;
-    // `require_store` looks for the identity file, which may be missing if a crash interrupted a
+    // `require_identity` looks for the identity file, which may be missing if a crash interrupted a
     // directory swap. The swap is completed below.
     if options.must_exist && !dir_swap::has_pending_swap(&*fs, &dir)? {
-        require_store(&*fs, &dir)?;
+        require_identity(&*fs, &dir)?;
     }
     data_dir::create_dir_durably(&*fs, &dir)?;
     let lock = DirLock::acquire(&*fs, &dir, options.memory_disk.as_deref())?;
@@ -109,6 +108,8 @@ pub(crate) fn open(
     opened
 }
 
+/// Runs `open_dir`. Unless that shows the store to be intact, keeps the table files that RocksDB
+/// has deleted meanwhile (see `unlisted_tables`).
 fn preserving_tables(
     store_dir: &Path,
     open_dir: impl FnOnce() -> Result<(OpenedDir, Vec<GroupRecovery>), EngineError>,
@@ -119,7 +120,8 @@ fn preserving_tables(
         Ok((dir, _)) if !dir.store.damage.is_store_damaged() => {
             unlisted_tables::remove_all(store_dir)
         }
-        // The output of an interrupted compaction may fill the disk, and must not fail the next start.
+        // The output of an interrupted compaction may fill the disk, and must not fail the next
+        // start.
         Err(error) if is_disk_full(error) => unlisted_tables::unlink(store_dir, links),
         _ => unlisted_tables::keep_deleted(store_dir),
     }
@@ -139,6 +141,7 @@ fn open_locked(
     let files = store_files(&dir, options, &identity)?;
     let is_repairable =
         |error: &EngineError| options.repair && error.cause == Some(Cause::StoreDamaged);
+    // An error that peers can repair stays in `store`, and leads to `open_without_store` below.
     let store = match files.recover(&damage) {
         Err(error) if !is_repairable(&error) => return Err(error),
         store => store,
@@ -149,37 +152,23 @@ fn open_locked(
     // Also completes operations that a crash has interrupted.
     let reconciled = store.and_then(|store| {
         let open_wal = || open_wal(&store);
-        let wal = reconcile::open_and_reconcile(&dir, &store, options.stepped, &open_wal)?;
+        let (wal, logs) = reconcile::open_and_reconcile(&dir, &store, options.stepped, &open_wal)?;
         // RocksDB opens an emptied directory, or a truncated manifest, as an older state.
         let is_outdated = |log: &GroupState| log.damage.is_none() && is_behind(&store, log);
-        if options.repair && wal.1.iter().any(is_outdated) {
+        if options.repair && logs.iter().any(is_outdated) {
             let reason = "it ends before the log starts, so files were deleted or truncated";
             let error = StoreError::damaged_file(reason.to_owned());
             return Err(store_open_error(&files.path, error));
         }
-        Ok((store, wal))
+        Ok((store, (wal, logs)))
     });
-    let (store, (wal, mut logs)) = match reconciled {
+    let (store, (wal, logs)) = match reconciled {
         Err(error) if is_repairable(&error) => {
             open_without_store(&files, &damage, &error, &open_wal)?
         }
         reconciled => reconciled?,
     };
-    // If corruption has left a log inconsistent with the store, make the log start after the
-    // store's flushed index. Returns the groups whose log ended before that index.
-    let groups_with_store_ahead =
-        repair::rebase_damaged_logs(&dir, &wal, options.stepped, &store, &mut logs)?;
-    let mut recovered = check_log_matches_store(&dir, &store, logs)?;
-    for group in &mut recovered {
-        group.store_ahead = groups_with_store_ahead.contains(&group.log.group);
-        // If this directory is an older copy, every log may lack entries.
-        if let (None, Some(reason)) = (&group.log.damage, &incarnations.rollback_reason) {
-            group.log.damage = Some(Damage {
-                description: reason.clone(),
-                ..Damage::default()
-            });
-        }
-    }
+    let recovered = recover_groups(options, &wal, &store, logs, &incarnations)?;
     if recovered.iter().any(|group| group.log.damage.is_some()) {
         damage.update(|record| record.has_lost_log = true);
     }
@@ -199,7 +188,34 @@ fn open_locked(
     Ok((opened, recovered))
 }
 
-/// Opens only the WAL, after `error` has shown that the store is damaged. Its files stay as they are.
+/// Returns the state of each group, once its log matches the store.
+fn recover_groups(
+    options: &Options,
+    wal: &Wal,
+    store: &Store,
+    mut logs: Vec<GroupState>,
+    incarnations: &Incarnations,
+) -> Result<Vec<GroupRecovery>, EngineError> {
+    // If corruption has left a log inconsistent with the store, make the log start after the
+    // store's flushed index. Returns the groups whose log ended before that index.
+    let groups_with_store_ahead =
+        repair::rebase_damaged_logs(&options.dir, wal, options.stepped, store, &mut logs)?;
+    let mut recovered = check_log_matches_store(&options.dir, store, logs)?;
+    for group in &mut recovered {
+        group.store_ahead = groups_with_store_ahead.contains(&group.log.group);
+        // If this directory is an older copy, every log may lack entries.
+        if let (None, Some(reason)) = (&group.log.damage, &incarnations.rollback_reason) {
+            group.log.damage = Some(Damage {
+                description: reason.clone(),
+                ..Damage::default()
+            });
+        }
+    }
+    Ok(recovered)
+}
+
+/// Opens only the WAL, after `error` has shown that the store is damaged. Its files stay as they
+/// are.
 fn open_without_store(
     files: &StoreFiles,
     damage: &DamageFile,
@@ -218,6 +234,7 @@ fn open_without_store(
     Ok((store, (wal, logs)))
 }
 
+/// Returns true if the log was compacted beyond the group's state in the store.
 fn is_behind(store: &Store, log: &GroupState) -> bool {
     store.applied(log.group).index < log.compacted_index && !store.is_discarded(log.group)
 }

@@ -29,12 +29,12 @@ pub struct Options {
     pub stepped: bool,
     /// The name of an in-memory disk to use instead of the real file system.
     pub memory_disk: Option<String>,
-    /// Whether to reject a directory that has no RocksDB database, instead of creating one.
+    /// Whether to reject a directory that has no identity file, instead of formatting it.
     pub must_exist: bool,
     /// Whether to record each start (an *incarnation*), so that peers can detect that the directory
     /// was replaced by an older copy. Needed if the node has peers or may get some.
     pub track_incarnations: bool,
-    /// Whether to open a directory with a corrupt log, so that peers can repair it. See
+    /// Whether to open a directory with a corrupt log or store, so that peers can repair it. See
     /// `wal::GroupState::damage`.
     pub repair: bool,
     /// The size of a full WAL file.

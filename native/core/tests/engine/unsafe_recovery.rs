@@ -186,8 +186,8 @@ fn opening_completes_an_interrupted_directory_swap() {
             break;
         }
 
-        // `must_exist` rejects a directory without a RocksDB database, but must accept one whose
-        // database is in the middle of the swap.
+        // `must_exist` rejects a directory without an identity file, but must accept one that is
+        // in the middle of the swap.
         let engine = dir.with_options(|options| options.must_exist = true).open();
         assert_whole_log_is_applied(&engine);
         // Only the old files have this mark, so the engine must have opened the new ones.
