@@ -1,5 +1,5 @@
 //! Background maintenance. It flushes the store and compacts the Raft logs. It also maintains the
-//! incarnations file, the users file and the reserve file.
+//! incarnations, users, damage and reserve files.
 //!
 //! SAFETY: the log is never compacted past the store's flushed index (safety rule 5 in
 //! docs/internals/safety-rules.md).
@@ -180,6 +180,7 @@ impl MaintenanceScheduler {
             .unflushed_log_bytes
             .fetch_add(bytes as u64, Ordering::Relaxed)
             + bytes as u64;
+        // A small disk flushes earlier, so that the log can be compacted earlier.
         let bytes_max = self
             .flush_log_bytes
             .min(4 * self.disk_space.budget().file_bytes_max);
@@ -265,35 +266,32 @@ impl Maintainer {
         while !self.health.stopped() {
             self.scheduler.wait_for_request(&self.health);
             let requests = self.take_due_work();
-            if !self.health.stopped() {
-                if requests.write_users {
-                    self.write_users();
-                }
-                if requests.write_incarnations {
-                    self.write_incarnations();
-                }
-                self.disk_space
-                    .probe_quota(&mut last_probe, self.clock.ms());
-                let flush = self.check_space() || requests.flush;
-                let reclaim = !self.store.damage.is_store_damaged()
-                    && self
-                        .store
-                        .get()
-                        .reclaimer
-                        .lock()
-                        .is_due(self.clock.ms(), flush);
-                self.run_once(flush || reclaim);
-                if reclaim && !self.health.stopped() {
-                    self.store.get().reclaimer.lock().start();
-                }
-                if last_log_write.is_log_idle(self.wal.durable_seq(), self.clock.ms()) {
-                    self.wal.delete_extra_spare();
-                }
-                self.measure_compactions();
-                self.disk_space
-                    .refill_file(self.store.get().flusher.unflushed_bytes());
+            if self.health.stopped() {
+                return;
             }
+            self.write_requested_files(&requests);
+            self.disk_space
+                .probe_quota(&mut last_probe, self.clock.ms());
+            let flush = self.check_space() || requests.flush;
+            let reclaim = self.is_reclaim_due(flush);
+            self.run_once(flush || reclaim);
+            if reclaim && !self.health.stopped() {
+                self.store.get().reclaimer.lock().start();
+            }
+            if last_log_write.is_log_idle(self.wal.durable_seq(), self.clock.ms()) {
+                self.wal.delete_extra_spare();
+            }
+            self.measure_compactions();
+            self.disk_space
+                .refill_file(self.store.get().flusher.unflushed_bytes());
         }
+    }
+
+    /// Returns true if the store should be flushed, and its deleted rows then compacted.
+    fn is_reclaim_due(&self, will_flush: bool) -> bool {
+        let reclaimer = &self.store.get().reclaimer;
+        !self.store.damage.is_store_damaged()
+            && reclaimer.lock().is_due(self.clock.ms(), will_flush)
     }
 
     fn measure_compactions(&self) {
@@ -318,12 +316,7 @@ impl Maintainer {
     /// Runs the requested maintenance in stepped mode. Returns false if none was requested.
     pub fn step(&self) -> bool {
         let requests = self.take_due_work();
-        if requests.write_users {
-            self.write_users();
-        }
-        if requests.write_incarnations {
-            self.write_incarnations();
-        }
+        self.write_requested_files(&requests);
         if requests.flush || requests.compact || requests.write_incarnations {
             self.run_once(requests.flush);
             return true;
@@ -375,13 +368,13 @@ impl Maintainer {
                 return self.health.fail(error.with_cause(Cause::StoreFlushFailed));
             }
         };
-        self.tend_damage();
+        self.update_damage();
         self.compact_logs();
         self.store
             .get()
             .scanner
             .expire_scan_snapshots(self.clock.ms());
-        // deletes rows that no group owns; a failure is retried next run
+        // Deletes the rows that no group owns. A failure is retried in the next run.
         let _ = self.store.get().collect_garbage();
         // Adjusts RocksDB's own compactions, which are unrelated to log compaction.
         if !damage.is_store_damaged() {
@@ -395,8 +388,9 @@ impl Maintainer {
         }
     }
 
-    /// Saves the record of damage. A failure is retried in the next run.
-    fn tend_damage(&self) {
+    /// Updates and saves the record of damage, and stops the compactions of a damaged store. A
+    /// failed save is retried in the next run.
+    fn update_damage(&self) {
         let (store, damage) = (self.store.get(), &self.store.damage);
         damage.update(|record| {
             if record.reason.is_none() {
@@ -431,6 +425,15 @@ impl Maintainer {
         }
     }
 
+    fn write_requested_files(&self, requests: &Requests) {
+        if requests.write_users {
+            self.write_users();
+        }
+        if requests.write_incarnations {
+            self.write_incarnations();
+        }
+    }
+
     /// Writes the incarnations file. It holds any suspicion of a rollback, which a restart must not
     /// forget: the peer that reported the rollback may be down by then. A failed write is therefore
     /// retried until it succeeds. Stopping the node instead would lose the suspicion.
@@ -451,7 +454,8 @@ impl Maintainer {
         }
     }
 
-    /// Writes any pending change of the users, damage and incarnations files when the engine closes.
+    /// Writes any pending change of the users, damage and incarnations files when the engine
+    /// closes.
     pub fn on_close(&self) {
         self.users.write_pending();
         let _ = self.store.damage.save(); // otherwise the damage is found again

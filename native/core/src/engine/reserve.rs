@@ -12,8 +12,8 @@
 //!          fails, RocksDB rejects all writes. In normal operation, the reserve file is therefore
 //!          kept as large as the unflushed data, and is released once the reserve is low. While
 //!          a flush still does not fit, the node rejects all writes.
-//! Limits: another process may take the released space before the flush, and the memtable may
-//! briefly outgrow the reserve file.
+//! Limits:  another process may take the released space before the flush, and the memtable may
+//!          briefly outgrow the reserve file.
 //! Tested:  test/e2e/cluster/disk.test.ts, test/integration/embed/disk-full.test.ts
 
 use std::io::{self, IoSlice};
@@ -38,10 +38,15 @@ pub(super) const RESERVE_FILE: &str = "reserve";
 pub(super) const RESERVE_FILE_BASE_BYTES: u64 = 1024 * 1024;
 /// If even this size does not fit, `recreate_reserve_file` creates no file.
 const SMALLEST_ATTEMPT_BYTES: u64 = 64 * 1024;
+/// The reserve file grows in steps of this size, and stays one step ahead of its need.
 const GROWTH_STEP_BYTES: u64 = 4 * MIB;
 /// A smaller snapshot needs no room, so that a group can regain the quorum for its deletions.
 const SMALL_SNAPSHOT_BYTES: u64 = 64 * 1024;
+/// A probe for a quota tries to allocate as much as the data directory uses, within these bounds.
 const PROBE_BYTES_MIN: u64 = 256 * MIB;
+const PROBE_BYTES_MAX: u64 = 2048 * MIB;
+/// While no quota is known, the data directory grows by at least this much between two probes.
+const PROBE_STEP_BYTES_MIN: u64 = 16 * MIB;
 /// How often a node without room measures its quota again, because it may have been raised.
 const PROBE_INTERVAL_MS: u64 = 5_000;
 
@@ -52,6 +57,7 @@ pub(crate) struct LastProbe {
     at_ms: u64,
 }
 
+/// How the free space was divided when the disk was last measured.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Budget {
     pub reserve_bytes: u64,
@@ -149,6 +155,7 @@ impl DiskSpace {
         self.budget().room_bytes > 0
     }
 
+    /// Returns true if space must be tracked closely: the room is small, or a quota limits it.
     pub fn is_nearly_full(&self) -> bool {
         let budget = self.budget();
         budget.room_bytes < 2 * budget.reserve_bytes || self.quota.is_known()
@@ -164,14 +171,15 @@ impl DiskSpace {
     /// Looks ahead for a quota as the data directory grows, so that one is found while a reserve is
     /// still left. Must not run during a flush, from which it could take the last space.
     pub fn probe_quota(&self, last: &mut LastProbe, at_ms: u64) {
-        let (log, budget) = (self.wal.progress(), self.budget());
+        let log = self.wal.progress();
+        let budget = self.budget();
         let used_bytes =
             self.store_bytes.load(Ordering::Relaxed) + log.bytes + 2 * budget.unflushed_bytes;
-        let bytes = used_bytes.clamp(PROBE_BYTES_MIN, 2048 * MIB);
+        let bytes = used_bytes.clamp(PROBE_BYTES_MIN, PROBE_BYTES_MAX);
         let was_known = self.quota.is_known();
         let is_compacting = self.compaction_space.lock().is_running;
         let has_failed = log.disk_full || self.is_full();
-        let step_bytes = (used_bytes.min(bytes) / 2).max(16 * MIB);
+        let step_bytes = (used_bytes.min(bytes) / 2).max(PROBE_STEP_BYTES_MIN);
         let is_due = match was_known {
             // A probe that reaches the quota can fail concurrent writes, so it needs a reason.
             true => {
@@ -192,7 +200,8 @@ impl DiskSpace {
         let open = |mode| self.dir.fs().open(&dir.join(RESERVE_FILE), mode);
         let bytes = bytes.min(Space::of(dir).free_bytes / 4);
         let file = open(OpenMode::Write).or_else(|_| open(OpenMode::Create));
-        let _ = file.and_then(|file| self.quota.probe(dir, &*file, bytes)); // the next probe retries
+        // After an error, the next probe tries again.
+        let _ = file.and_then(|file| self.quota.probe(dir, &*file, bytes));
         if self.quota.is_known() && !was_known {
             self.resize_file(RESERVE_FILE_BASE_BYTES); // it was sized for the whole disk
         }
@@ -222,6 +231,7 @@ impl DiskSpace {
             free_bytes,
             unflushed_bytes,
         };
+        // Keeps the WAL's preallocated files from taking much of a small or nearly full disk.
         self.wal
             .limit_segments((4 * space.file_bytes_max()).min(free_bytes / 8));
         !self.has_room() || file_bytes < self.file_target_bytes()
@@ -296,8 +306,8 @@ impl DiskSpace {
 }
 
 /// The reserve is a quarter of a small disk, and 2 GiB plus 1% of a large one. No compaction writes
-/// more than the whole store, so a small store needs less. ts/backup/target/directory-target.ts must leave
-/// more than this free.
+/// more than the whole store, so a small store needs less. ts/backup/target/directory-target.ts
+/// must leave more than this free.
 fn reserve_for(disk_bytes: u64, store_bytes: u64) -> u64 {
     (disk_bytes / 4)
         .min(2048 * MIB + disk_bytes / 100)
@@ -313,7 +323,7 @@ pub(super) fn release(fs: &dyn FileSystem, dir: &Path) {
 
 /// Creates the reserve file with `target` bytes, halving the size until it fits. Returns the bytes
 /// reserved, which may be 0. Never fails, because the reserve is best effort.
-pub(crate) fn recreate_reserve_file(fs: &dyn FileSystem, dir: &Path, target: u64) -> u64 {
+pub(super) fn recreate_reserve_file(fs: &dyn FileSystem, dir: &Path, target: u64) -> u64 {
     let mut bytes = target;
     while bytes >= SMALLEST_ATTEMPT_BYTES {
         release(fs, dir);
