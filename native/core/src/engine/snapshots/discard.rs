@@ -19,11 +19,14 @@ use crate::store::{ClosingStore, Store};
 
 /// The next step, in order.
 pub(super) enum DiscardTask {
+    /// Waits for running apply work, and then records the discard durably.
     StopApply,
     /// Takes the damaged store out of use, in exchange for this placeholder.
     Detach(Box<Store>),
+    /// Waits until nothing reads the damaged store. Leaving this step closes it.
     AwaitReaders(ClosingStore),
     DeleteFiles,
+    /// Puts this new, empty store in the placeholder's place.
     Attach(Box<Store>),
     Finish,
 }
@@ -56,6 +59,7 @@ fn step(
             lifecycle.apply_queue.wake_thread();
             lifecycle.apply_queue.is_idle()
         }
+        // After the swap, the task holds the store that was in the slot.
         DiscardTask::Detach(store) | DiscardTask::Attach(store) => slot.try_swap(store),
         DiscardTask::AwaitReaders(store) => store.is_unused(),
         DiscardTask::DeleteFiles | DiscardTask::Finish => true,
@@ -100,13 +104,11 @@ fn record_discard(
     lifecycle: &ReplicaLifecycle,
     receivers: &mut Receivers,
 ) -> Result<(), EngineError> {
-    let mut groups = lifecycle.groups.ids();
-    groups.sort_unstable();
     *receivers = Receivers::default(); // their rows are in the damaged store
-    let logs = groups
-        .into_iter()
-        .map(|group| (group, lifecycle.wal.last_index(group)));
-    let logs: Vec<_> = logs.collect();
+    let groups = lifecycle.groups.ids().into_iter();
+    let logs: Vec<_> = groups
+        .map(|group| (group, lifecycle.wal.last_index(group)))
+        .collect();
     lifecycle.store.damage.update(|record| {
         record.is_discarding = true;
         record.add_missing(logs);

@@ -40,7 +40,12 @@ impl Exporter {
         cross_shard_snapshot_id: Option<u64>,
     ) -> Result<(Header, Export), EngineError> {
         let export = match cross_shard_snapshot_id {
-            Some(id) => (self.store.get().cross_shard.export(id, group)).ok_or_else(stream_lost),
+            Some(id) => self
+                .store
+                .get()
+                .cross_shard
+                .export(id, group)
+                .ok_or_else(stream_lost),
             None => self.store.get().export(group).ok_or_else(|| {
                 let message = "cannot create a snapshot: the group has not applied any entries";
                 EngineError::bad_request(message)

@@ -4,6 +4,7 @@
 //! ```text
 //! requests  what other threads ask for
 //! worker    the snapshot thread, which advances tasks round-robin
+//! task      what those tasks use and report
 //! export    pins a group's state, and builds the snapshot's header
 //! stream    encodes that state for another replica or a backup, without a file
 //! archive   writes it to a file for the operator
@@ -12,6 +13,7 @@
 //! backup    checks that a set of snapshots covers all keys
 //! log_base  restarts the log after an install or a split
 //! remove    removes a replica from this node
+//! discard   replaces a damaged store with an empty one
 //! ```
 
 pub(super) mod archive;

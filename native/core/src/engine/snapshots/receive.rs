@@ -47,6 +47,7 @@ impl Receivers {
         group: u32,
         announcement: Announcement,
     ) -> Result<(), EngineError> {
+        // The transfer that this one replaces counts too, because its rows are deleted only later.
         let is_space_shared = !self.0.is_empty();
         self.cancel(lifecycle, group);
         // Transfers that together do not fit would all fail, after filling the disk.
@@ -105,7 +106,10 @@ impl Transfer {
     fn remaining_bytes(&self) -> u64 {
         match self.verifier.is_complete() {
             true => 0,
-            false => (self.announcement.bytes).saturating_sub(self.verifier.offset()),
+            false => self
+                .announcement
+                .bytes
+                .saturating_sub(self.verifier.offset()),
         }
     }
 
@@ -162,7 +166,8 @@ impl Transfer {
     }
 }
 
-/// The old and the new state exist together until the install. A new replica's rows replace nothing.
+/// The old and the new state exist together until the install. A new replica's rows replace
+/// nothing.
 fn check_space(lifecycle: &ReplicaLifecycle, group: u32, bytes: u64) -> Result<(), EngineError> {
     let is_new_replica = lifecycle.store.get().applied(group).index == 0;
     let lasting_bytes = if is_new_replica { bytes } else { 0 };

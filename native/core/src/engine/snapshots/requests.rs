@@ -64,8 +64,8 @@ pub(crate) enum Job {
 }
 
 impl SnapshotRequest {
-    /// Queues the request. Its response is pushed to `completions` with the request id `tag`. If too
-    /// many requests are pending, the response is ERAFT_OVERLOADED.
+    /// Queues the request. Its response is pushed to `completions` with the request id `tag`. If
+    /// too many requests are pending, the response is ERAFT_OVERLOADED.
     pub(crate) fn submit(
         self,
         jobs: &JobQueue<Job>,

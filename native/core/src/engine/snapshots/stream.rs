@@ -93,9 +93,14 @@ fn begin(
         ),
         StreamContent::Position => {
             let probe = probe_for_backup(&export.into_snapshot())?;
-            let (at, users) = (probe.position, probe.users_revision);
+            let at = probe.position;
             out.extend(header.cluster_id.unwrap_or_default());
-            let numbers = [at.index, at.change_log, at.idempotency_queue, users];
+            let numbers = [
+                at.index,
+                at.change_log,
+                at.idempotency_queue,
+                probe.users_revision,
+            ];
             out.extend(numbers.map(u64::to_le_bytes).concat());
             out.extend([probe.is_recording, probe.has_pending_rows].map(u8::from));
             return Ok(NextPart::End);
@@ -132,6 +137,7 @@ impl NextPart {
                 let start = out.len();
                 encoder.end_chunk(out);
                 match is_done {
+                    // No rows were left. An empty response would end the stream before its trailer.
                     true if out.len() == start => NextPart::Trailer(encoder).read(out),
                     true => Ok(NextPart::Trailer(encoder)),
                     false => Ok(NextPart::Chunk(source, encoder)),
@@ -187,15 +193,9 @@ impl Streams {
 
     /// Appends the stream's next part to `out`, or nothing at its end. An error closes the stream.
     pub(super) fn read_next(&mut self, id: u32, out: &mut Vec<u8>) -> Result<(), EngineError> {
-        let stream = self.open.remove(&id).ok_or_else(stream_lost)?;
-        let next_part = stream.next_part.read(out)?;
-        self.open.insert(
-            id,
-            Stream {
-                next_part,
-                ..stream
-            },
-        );
+        let mut stream = self.open.remove(&id).ok_or_else(stream_lost)?;
+        stream.next_part = stream.next_part.read(out)?;
+        self.open.insert(id, stream);
         Ok(())
     }
 

@@ -15,8 +15,8 @@ use crate::engine::store_slot::StoreSlot;
 use crate::store::{StagedState, StoreError};
 use crate::wal::Wal;
 
-/// Replaces a replica's state and log as a whole: with a snapshot (`install.rs`), or with nothing
-/// (`remove.rs`). Both suspend apply, change the store, and then change the log.
+/// The components that the snapshot thread uses to receive, install, archive, remove or discard the
+/// state of replicas.
 pub(crate) struct ReplicaLifecycle {
     pub dir: DataDir,
     pub store: Arc<StoreSlot>,

@@ -1,5 +1,6 @@
 //! The snapshot thread. It handles short *jobs* from its queue, and advances long-running *tasks*
-//! (archives, snapshot installs and replica removals) round-robin, one step at a time.
+//! (archives, snapshot installs, replica removals and the discard of a store) round-robin, one step
+//! at a time.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -34,8 +35,8 @@ const BACKLOG_FACTOR_MAX: f64 = 1024.0;
 /// Limits that pause, because the sender waits for an acknowledgement, and other jobs wait too.
 const BACKLOG_PAUSE_MAX: Duration = Duration::from_millis(250);
 
-/// No archive is started while the snapshot thread has this many tasks, because each archive's export
-/// keeps RocksDB from discarding overwritten data.
+/// No archive is started while the snapshot thread has this many tasks, because each archive's
+/// export keeps RocksDB from discarding overwritten data.
 const CONCURRENT_TASKS_MAX: usize = 4;
 
 /// An operation that takes many steps.
@@ -94,9 +95,10 @@ impl SnapshotWorker {
 
     /// Body of the snapshot thread. Returns when the engine stops.
     ///
-    /// Snapshot work competes with client requests, so the thread pauses after each step for as long
-    /// as the step took. A busy disk or CPU makes steps longer, and so slows a transfer down. After
-    /// a received part, the pause also grows with the compaction backlog, which such parts add to.
+    /// Snapshot work competes with client requests, so the thread pauses after each step for as
+    /// long as the step took. A busy disk or CPU makes steps longer, and so slows a transfer down.
+    /// After a received part, the pause also grows with the compaction backlog, which such parts
+    /// add to.
     pub fn run(&mut self) {
         let mut backoff = BACKOFF_MIN;
         while !self.health.stopped() {
@@ -250,7 +252,7 @@ impl SnapshotWorker {
                 announcement,
             } => {
                 return responder.respond_with(|_| {
-                    self.reject_if_replacing_state(group)?;
+                    self.check_can_replace_state(group)?;
                     self.receivers.begin(&self.lifecycle, group, announcement)
                 });
             }
@@ -288,14 +290,14 @@ impl SnapshotWorker {
         conf: Option<(u64, Vec<u8>)>,
     ) -> Result<Task, EngineError> {
         let (group, ..) = key;
-        self.reject_if_replacing_state(group)?;
+        self.check_can_replace_state(group)?;
         let task = prepare_install(&mut self.receivers, key, conf)?;
         self.cancel_archive(group, "by a snapshot install");
         Ok(Task::Install(Box::new(task)))
     }
 
     fn begin_removal(&mut self, group: u32, replica_id: u64) -> Result<Task, EngineError> {
-        self.reject_if_replacing_state(group)?;
+        self.check_can_replace_state(group)?;
         self.cancel_archive(group, "because the replica is being removed");
         self.receivers.cancel(&self.lifecycle, group);
         Ok(Task::Remove(RemoveTask::new(group, replica_id)))
@@ -336,7 +338,7 @@ impl SnapshotWorker {
         tasks.find(|task| task.concerns(group))
     }
 
-    fn reject_if_replacing_state(&self, group: u32) -> Result<(), EngineError> {
+    fn check_can_replace_state(&self, group: u32) -> Result<(), EngineError> {
         if self.lifecycle.store.damage.is_store_damaged() {
             return Err(busy_error(
                 "the store is damaged, and must be replaced first",
