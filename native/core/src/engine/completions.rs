@@ -64,11 +64,10 @@ struct ResponseQueue {
 
 /// The completion queues of one `EngineHandle`. Their size is bounded; see `has_results_capacity`
 /// and `admit`.
-#[derive(Default)]
 pub struct CompletionQueues {
     notify: Option<Notify>,
     /// Sees the error of each request, so that damage is noticed whichever request meets it.
-    damage: Option<Arc<DamageFile>>,
+    damage: Arc<DamageFile>,
     /// True if the next `wake` calls `notify`.
     armed: AtomicBool,
     results: Mutex<VecDeque<GroupResults>>,
@@ -112,11 +111,17 @@ impl CompletionQueues {
     ) -> CompletionQueues {
         CompletionQueues {
             notify,
-            damage: Some(damage),
+            damage,
             armed: AtomicBool::new(true),
             results_bytes_max,
             responses_bytes_max,
-            ..CompletionQueues::default()
+            results: Default::default(),
+            results_bytes: Default::default(),
+            results_taken: Default::default(),
+            detached: Default::default(),
+            responses: Default::default(),
+            responses_taken: Default::default(),
+            responses_bytes: Default::default(),
         }
     }
 
@@ -256,9 +261,7 @@ impl CompletionQueues {
     }
 
     fn report_damage(&self, error: &EngineError) {
-        if let Some(damage) = &self.damage {
-            damage.report(error, |_| ());
-        }
+        self.damage.report(error, |_| ());
     }
 
     /// Blocks until the untaken responses are below the byte limit or `should_stop` returns true. A
