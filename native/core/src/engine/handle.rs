@@ -47,7 +47,7 @@ pub struct Engine {
 
 impl Engine {
     /// Opens the data directory, or formats an empty one. Blocks while it reads the WAL and opens
-    /// RocksDB. `@throws` lists the codes of the errors that JavaScript receives.
+    /// RocksDB.
     ///
     /// @throws ERAFT_DATA_LOCKED, ERAFT_DATA_MISMATCH, ERAFT_DATA_DAMAGED, ERAFT_DATA_VERSION,
     ///   ERAFT_IO, ERAFT_CONFIG
@@ -145,6 +145,7 @@ pub struct EngineHandle {
     /// A reusable buffer in which synchronous reads build their output.
     scratch: Mutex<Vec<u8>>,
     attached: AtomicBool,
+    /// If set, detaching this handle ends all leases, because its thread submits the entries.
     has_started_lease: AtomicBool,
 }
 
@@ -274,6 +275,11 @@ impl EngineHandle {
         self.with_core(|core| *core.identity.lock())
     }
 
+    /// Returns true if the last process that opened the data directory did not close it.
+    pub fn follows_crash(&self) -> Result<bool, EngineError> {
+        self.with_core(|core| core.lock.was_abandoned())
+    }
+
     /// Returns the random id that becomes the cluster id if this node bootstraps the cluster. It
     /// stays the same until the next start.
     pub fn candidate_cluster_id(&self) -> Result<[u8; 16], EngineError> {
@@ -283,7 +289,7 @@ impl EngineHandle {
     /// Durably clears the `uninitialized` flag. Call it before the node first votes or acknowledges
     /// an entry.
     ///
-    /// Errors: ERAFT_IO, ERAFT_DISK_FULL. The flag then stays set.
+    /// @throws ERAFT_IO, ERAFT_DISK_FULL; the flag then stays set
     pub fn mark_initialized(&self) -> Result<(), EngineError> {
         self.with_healthy_core(|core| {
             let mut identity = core.identity.lock();
@@ -394,7 +400,8 @@ impl Drop for EngineHandle {
     }
 }
 
-/// The WAL methods of `EngineHandle` (append, read, compact), and access to the incarnations file.
+/// The WAL methods of `EngineHandle` (append, read, compact), and access to the incarnations,
+/// damage and users files.
 impl EngineHandle {
     /// Queues hard states (each with its group id) followed by records as one WAL submission, and
     /// returns its WAL sequence number. Call `start_wal_write` afterwards.
@@ -529,7 +536,8 @@ impl EngineHandle {
     /// @throws ERAFT_IO, ERAFT_DISK_FULL; the group then still counts as damaged
     pub fn set_repaired(&self, group: u32) -> Result<(), EngineError> {
         self.with_healthy_core(|core| {
-            // `has_lost_log` must be durable before the marks from which a start derives it are gone.
+            // `has_lost_log` must be durable before the marks from which a start derives it are
+            // gone.
             core.store.damage.save()?;
             // A group counts as damaged after a suspected rollback or after WAL corruption. Clear
             // both causes.
@@ -675,7 +683,8 @@ impl EngineHandle {
     }
 
     /// Like `read_from_memory`, for linearizable reads on any thread. A batch is served only if
-    /// `condition` holds, or without one, if the group's lease covers it. Never writes to the store.
+    /// `condition` holds, or without one, if the group's lease covers it. Never writes to the
+    /// store.
     pub fn read_direct(
         &self,
         group: u32,
@@ -857,12 +866,8 @@ impl EngineHandle {
         self.has_started_lease.store(true, Ordering::SeqCst);
         self.with_core(|core| {
             let last_index = core.wal.last_index(group);
-            core.leases.start(
-                group,
-                expires_at_ms,
-                (log_time, log_time_horizon),
-                last_index,
-            );
+            core.leases
+                .start(group, expires_at_ms, log_time_horizon, log_time, last_index);
         })
     }
 
@@ -898,11 +903,10 @@ impl EngineHandle {
             if core.store.get().applied(group).index < condition.applied_index_min {
                 return Some(LeaseCheck::AfterApplying(condition.applied_index_min));
             }
-            let (reader, expiry) = (
-                &core.store.get().reader,
-                core.store.get().earliest_expiry(group),
-            );
-            reader
+            let store = core.store.get();
+            let expiry = store.earliest_expiry(group);
+            store
+                .reader
                 .is_readable_under_lease(group, &request, condition, expiry)
                 .then_some(LeaseCheck::Ready)
         };
@@ -929,11 +933,6 @@ impl EngineHandle {
     /// installed. If the engine is closed, its next start does that.
     pub fn cancel_receive(&self, group: u32) {
         let _ = self.with_core(|core| core.snapshot_jobs.push(Job::CancelReceive(group)));
-    }
-
-    /// Returns true if the last process that opened the data directory did not close it.
-    pub fn follows_crash(&self) -> Result<bool, EngineError> {
-        self.with_core(|core| core.lock.was_abandoned())
     }
 
     /// Queues a request for the snapshot thread. Its response arrives with `tag`, once any change

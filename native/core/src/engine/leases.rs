@@ -55,6 +55,7 @@ struct Lease {
     /// For each hash, the index of the last entry that changes a key with that hash. As in a Bloom
     /// filter, a write raises two slots, and a read uses the lower of the two.
     slots: Box<[AtomicU64]>,
+    /// True if a read has tried to use the lease since the last `take_was_read`.
     was_read: AtomicBool,
 }
 
@@ -74,7 +75,8 @@ impl Leases {
         &self,
         group: u32,
         expires_at_ms: f64,
-        (log_time, log_time_horizon): (u64, u64),
+        log_time_horizon: u64,
+        log_time: u64,
         last_index: u64,
     ) {
         let mut by_group = self.by_group.write();

@@ -71,8 +71,7 @@ pub fn restore_data_dir(
     let applied = headers.iter().map(applied_position_of);
     let applied = applied.reduce(AppliedPosition::max_with);
     check_restorable(applied.unwrap_or_default(), &conf, chain.full)?;
-    // The id of the last file's first snapshot identifies the backup. Nodes that were restored with
-    // different options have different data, so they get different ids and cannot form one cluster.
+    // The id of the last file's first snapshot identifies the backup.
     let mut origin_id = headers[0].id;
     if !chain.increments.is_empty() {
         // Chains from different full backups give the same keys, but not the same timers and lock
@@ -80,9 +79,11 @@ pub fn restore_data_dir(
         let full_id = Reader::open_all(&*fs, chain.full)?[0].header().id;
         origin_id = xor_with_origin_id(full_id, origin_id);
     }
+    // Nodes that were restored with different options have different data. Each option flips one
+    // bit of the id, so that they cannot form one cluster.
     origin_id[15] ^=
         u8::from(deadlines == Deadlines::Remaining) | (u8::from(locks == Locks::Drop) << 1);
-    create_cluster_dir(options, (node_id, bootstrap_id), origin_id, |store| {
+    create_cluster_dir(options, node_id, bootstrap_id, origin_id, |store| {
         // Each shard is loaded as a temporary group. These groups all store their client keys in
         // the keyspace of `merged`, which the meta group finally takes over.
         let merged = store.create_staged_state();
@@ -137,7 +138,8 @@ pub(super) fn check_restorable(
 /// distinguishes this cluster from others with the same name and initial members.
 pub(super) fn create_cluster_dir(
     options: Options,
-    (node_id, bootstrap_id): (u32, [u8; 16]),
+    node_id: u32,
+    bootstrap_id: [u8; 16],
     origin_id: [u8; 16],
     populate: impl FnOnce(&Store) -> Result<Vec<u8>, EngineError>,
 ) -> Result<(), EngineError> {
@@ -169,7 +171,7 @@ pub(super) fn create_cluster_dir(
 }
 
 /// Verifies a whole snapshot, loads it into `staged`, and makes that the state of `group`.
-pub(super) fn load_snapshot(
+fn load_snapshot(
     store: &Store,
     group: u32,
     staged: &StagedState,
@@ -230,7 +232,7 @@ fn clear_unfinished_restore(fs: &dyn FileSystem, dir: &Path) -> Result<(), Engin
 }
 
 fn check_empty(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
-    // a crash while writing the marker may leave this
+    // A crash while the marker is being written may leave this file.
     let temp_marker = dir.join(format!("{RESTORING_FILE}.tmp"));
     match list_files(fs, dir)?
         .iter()

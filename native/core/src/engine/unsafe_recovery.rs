@@ -88,7 +88,7 @@ fn recover(core: &Core, conf: Vec<u8>, options: Options) -> Result<PathBuf, Engi
     // bootstrap id identifies the kind of state machine: key-value store or custom. Zeros leave
     // that half unchanged.
     origin_id[..8].fill(0);
-    create_cluster_dir(options, (node_id, bootstrap_id), origin_id, |store| {
+    create_cluster_dir(options, node_id, bootstrap_id, origin_id, |store| {
         let merged = store.create_staged_state();
         for shard in &shards(core) {
             recover_shard(core, store, &merged, shard)?;
