@@ -246,6 +246,7 @@ impl Applier {
         }
         self.execute_step(job, Runner::Inline)
             .unwrap_or_else(|error| {
+                // Only records the attempt, or a full disk. The apply thread meets the error again.
                 let _ = self.check_retry(error, &mut job.attempts);
                 false
             })
@@ -271,20 +272,11 @@ impl Applier {
     /// `UNWRITTEN_BYTES_MAX`. That batch must be written before execution continues.
     fn group_to_write_first(&self) -> Option<u32> {
         let unwritable = self.apply_queue.unwritable_groups();
-        let is_full = self
-            .store
-            .get()
-            .apply_states
-            .open_bytes_excluding(&unwritable)
-            >= UNWRITTEN_BYTES_MAX;
-        is_full
-            .then(|| {
-                self.store
-                    .get()
-                    .apply_states
-                    .largest_group_excluding(&unwritable)
-            })
-            .flatten()
+        let batches = &self.store.get().apply_states;
+        if batches.open_bytes_excluding(&unwritable) < UNWRITTEN_BYTES_MAX {
+            return None;
+        }
+        batches.largest_group_excluding(&unwritable)
     }
 
     /// Writes the group's apply batch inline if it is small and the apply queue is idle, and
@@ -367,6 +359,7 @@ impl Applier {
     /// that failed.
     fn write_pending(&self, pending: Vec<PendingWrite>) -> bool {
         let damage = &self.store.damage;
+        // A damaged store drops the request. The entries remain in the log.
         if damage.record().is_read_only {
             return true;
         }
@@ -387,6 +380,7 @@ impl Applier {
     /// Executes one step of the job and requeues the remainder. Returns false if it must be retried
     /// later.
     fn execute_job(&self, mut job: ExecuteJob, runner: Runner, may_wait: bool) -> bool {
+        // The job is dropped: the group executes nothing until its store is repaired.
         if self.store.damage.is_apply_stopped(job.group.id) {
             return true;
         }
@@ -437,11 +431,12 @@ impl Applier {
     /// effect here, and the earlier ones are still written.
     fn stop_group_or_engine(&self, job: &ExecuteJob, error: EngineError) {
         let group = &job.group;
+        // No client has seen the result or the effect of a later entry, even before a restart.
         let revealed = group.progress().executed.max(group.recovered_index);
-        let damage = &self.store.damage;
-        match damage.report(&error, |record| {
-            _ = record.stopped.insert(group.id, revealed)
-        }) {
+        let is_damage = self.store.damage.report(&error, |record| {
+            record.stopped.insert(group.id, revealed);
+        });
+        match is_damage {
             true => self.apply_queue.push_urgent_write(job.pending_write()),
             false => self.health.fail(error),
         }
@@ -614,6 +609,7 @@ impl ExecutionObserver for Execution<'_> {
         }
     }
 
+    /// Durations are reported only with results, so the clock is not read without them.
     fn now_micros(&self) -> u64 {
         match self.job.want_results {
             true => self.prefetcher.clock.micros(),

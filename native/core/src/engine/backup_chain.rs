@@ -63,6 +63,8 @@ impl BackupChain<'_> {
         for file in self.increments {
             for shard in Reader::open_all(fs, file)? {
                 let applied = applied_position_of(shard.header());
+                // `add_increment_row` decodes each row with this reader, so no other check is
+                // needed.
                 let mut rows = IncrementReader::default();
                 for_each_row(
                     shard,
@@ -109,6 +111,7 @@ fn verify_increment(
         if header.kind != kind {
             return reject("it has parts of different backups");
         }
+        // A shard that is new since the previous backup continues from index 0.
         let previous_point = (
             previous[0].created_at_ms(),
             indexes.remove(&header.group).unwrap_or(0),

@@ -70,7 +70,8 @@ impl BackupFilter {
     pub fn push(&mut self, bytes: &[u8]) -> Result<Vec<u8>, EngineError> {
         let mut pending = std::mem::take(&mut self.pending);
         pending.extend_from_slice(bytes);
-        let (mut rest, mut out) = (&pending[..], Vec::new());
+        let mut rest = &pending[..];
+        let mut out = Vec::new();
         while let Some(length) = self.next_part_bytes(rest)?
             && let Some(part) = rest.split_off(..length)
         {
@@ -93,16 +94,15 @@ impl BackupFilter {
         }
     }
 
-    /// Returns `None` if more bytes are needed to tell.
+    /// Returns the length of the part at the start of `bytes`, or `None` if they are too few to
+    /// tell.
     fn next_part_bytes(&self, bytes: &[u8]) -> Result<Option<usize>, EngineError> {
         let is_header = self.snapshot.is_none();
-        if bytes.len()
-            < if is_header {
-                HEADER_BYTES_MIN
-            } else {
-                TRAILER_BYTES
-            }
-        {
+        let prefix_bytes = match is_header {
+            true => HEADER_BYTES_MIN,
+            false => TRAILER_BYTES, // also covers the header of a chunk
+        };
+        if bytes.len() < prefix_bytes {
             return Ok(None);
         }
         let length = part_bytes(bytes, is_header);

@@ -200,7 +200,7 @@ impl Core {
                 health: health.clone(),
             },
             busy_steps: AtomicUsize::new(0),
-            leases: Leases::new(clock.clone(), options.entropy_u64(24)),
+            leases: Leases::new(clock.clone(), options.entropy_seed()),
             maintainer: Maintainer {
                 scheduler: maintenance.clone(),
                 store: store.clone(),

@@ -19,12 +19,13 @@ use crate::sys;
 
 pub(super) const DAMAGE_FILE: &str = "damage";
 
-/// `DamageRecord` in ts/storage/damage-store.ts documents the fields. Maps are keyed by group.
+/// `DamageRecord` in ts/storage/damage-store.ts documents most fields. Maps are keyed by group.
 #[derive(Clone, Default, PartialEq)]
 pub struct DamageRecord {
     pub reason: Option<String>,
     pub is_read_only: bool,
     pub stopped: BTreeMap<u32, u64>,
+    /// True while the store's files are being deleted. Startup then repeats the deletion.
     pub is_discarding: bool,
     pub missing: BTreeSet<u32>,
     pub has_lost_log: bool,
@@ -36,7 +37,9 @@ pub struct DamageRecord {
 impl DamageRecord {
     /// Forgets the damage of a store that was replaced, or has turned out to be readable.
     pub fn clear_store_damage(&mut self) {
-        (self.reason, self.is_read_only, self.is_discarding) = (None, false, false);
+        self.reason = None;
+        self.is_read_only = false;
+        self.is_discarding = false;
         self.stopped.clear();
     }
 
@@ -64,7 +67,9 @@ impl DamageRecord {
 
     pub fn decode(bytes: &[u8]) -> Option<DamageRecord> {
         let (body, checksum) = bytes.split_last_chunk()?;
-        (crc32c::crc32c(body) == u32::from_le_bytes(*checksum)).then_some(())?;
+        if crc32c::crc32c(body) != u32::from_le_bytes(*checksum) {
+            return None;
+        }
         let fields: Value = serde_json::from_slice(body).ok()?;
         let field = |name: &str| fields[name].clone();
         Some(DamageRecord {
@@ -83,6 +88,7 @@ impl DamageRecord {
 /// The record of an open engine. Locks are taken in the order of the fields.
 pub(crate) struct DamageFile {
     dir: DataDir,
+    /// The record as of the last `save` or `skip_save`.
     saved: Mutex<DamageRecord>,
     record: Mutex<DamageRecord>,
     /// The number of changes of `record`.
@@ -127,8 +133,9 @@ impl DamageFile {
         let mut record = self.record();
         let before = record.clone();
         change(&mut record);
-        self.version
-            .fetch_add(u32::from(*record != before), Ordering::Release);
+        if *record != before {
+            self.version.fetch_add(1, Ordering::Release);
+        }
     }
 
     /// If `error` shows that a file of the store is damaged, records that together with its

@@ -1,6 +1,7 @@
 //! Prefetches the rows of log entries, so that executing them does not wait for one disk read after
-//! another. An entry is prefetched when it is appended, while it replicates. If the log is far ahead
-//! of execution, as after a restart, its entries are prefetched shortly before they are executed.
+//! another. An entry is prefetched when it is appended, while it replicates. If the log is far
+//! ahead of execution, as after a restart, its entries are prefetched shortly before they are
+//! executed.
 //!
 //! Nothing is prefetched while all rows are in memory, because finding them twice would only cost
 //! time.
@@ -31,7 +32,9 @@ pub(crate) struct EntryPrefetcher {
     pub store: Arc<StoreSlot>,
     pub wal: Arc<Wal>,
     pub clock: Clock,
+    /// Zero until the first cache miss, so that `is_active` need not read the clock before then.
     pub active_until_ms: AtomicU64,
+    /// The rows that were submitted to `pool` in requests that have not ended.
     pub pending_rows: Arc<AtomicUsize>,
 }
 
@@ -68,7 +71,8 @@ impl EntryPrefetcher {
         if self.pending_rows.load(Ordering::Relaxed) >= PENDING_ROWS_MAX {
             return;
         }
-        let (store, mut rows) = (self.store.get(), Vec::new());
+        let store = self.store.get();
+        let mut rows = Vec::new();
         let records = chunks
             .iter()
             .flat_map(|chunk| record::records_without_checksum_check(chunk));
@@ -81,7 +85,8 @@ impl EntryPrefetcher {
                 break;
             }
         }
-        let (count, pending_rows) = (rows.len(), self.pending_rows.clone());
+        let count = rows.len();
+        let pending_rows = self.pending_rows.clone();
         pending_rows.fetch_add(count, Ordering::Relaxed);
         self.pool.submit(rows, move || {
             pending_rows.fetch_sub(count, Ordering::Relaxed);

@@ -10,7 +10,7 @@
 //! Why:     an unlinked file can never be linked or opened again, and the engine unlinks a file
 //!          only after its last reader has finished: RocksDB keeps a file while a version or an
 //!          iterator references it.
-//! Limits: another process that still has the file open does see it truncated.
+//! Limits:  another process that still has the file open does see it truncated.
 //! Assumes: WAL segments are not handled here (see `wal/prealloc.rs`).
 //! Tested:  the test below.
 
@@ -144,17 +144,16 @@ mod tests {
 
         fs::hard_link(&large_file, &link).unwrap();
         fs::remove_file(&large_file).unwrap();
-        fs::rename(&link, dir.path().join("x").with_extension("tiny")).unwrap();
         reclaimer.scan();
         assert!(!reclaimer.shrinker.shrink_next_chunk());
         assert_eq!(bytes(), LARGE_FILE_BYTES, "the file still has another link");
 
-        fs::remove_file(dir.path().join("x.tiny")).unwrap();
+        fs::remove_file(&link).unwrap();
         reclaimer.scan();
         assert!(reclaimer.shrinker.shrink_next_chunk());
         assert_eq!(bytes(), LARGE_FILE_BYTES - IO_CHUNK_BYTES);
         while reclaimer.shrinker.shrink_next_chunk() {}
-        assert!(bytes() <= IO_CHUNK_BYTES && !dir.path().join("x.tiny").exists());
+        assert!(bytes() <= IO_CHUNK_BYTES && !link.exists());
         reclaimer.scan();
         assert!(reclaimer.open_files.is_empty() && reclaimer.shrinker.is_empty());
     }

@@ -15,7 +15,8 @@ pub(crate) struct Group {
     pub id: u32,
     /// The last index executed, whether or not it has been written to RocksDB.
     pub executed: AtomicU64,
-    /// The last index whose rows were prefetched. Only a hint: the entry may since have been replaced.
+    /// The last index whose rows were prefetched. Only a hint: the entry may since have been
+    /// replaced.
     pub prefetched: AtomicU64,
     /// The last index whose command results were queued for delivery to JavaScript.
     pub results_queued: AtomicU64,

@@ -76,9 +76,10 @@ pub fn xor_with_origin_id(id: [u8; 16], origin_id: [u8; 16]) -> [u8; 16] {
 impl Identity {
     /// Returns the bootstrap id that the configuration gives, without the origin id.
     pub fn configured_bootstrap_id(&self) -> [u8; 16] {
-        self.origin_id
-            .into_iter()
-            .fold(self.bootstrap_id, xor_with_origin_id)
+        match self.origin_id {
+            Some(origin_id) => xor_with_origin_id(self.bootstrap_id, origin_id),
+            None => self.bootstrap_id,
+        }
     }
 
     pub fn directory_id_hex(&self) -> String {

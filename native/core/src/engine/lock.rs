@@ -40,10 +40,10 @@ impl DirLock {
         dir: &Path,
         memory_disk_name: Option<&str>,
     ) -> Result<DirLock, EngineError> {
-        let mut own_text = std::process::id().to_string();
+        let mut holder_text = std::process::id().to_string();
         if memory_disk_name.is_none() {
             check_owner(dir)?;
-            own_text = format!("{own_text} {}", pid_scope());
+            holder_text = format!("{holder_text} {}", pid_scope());
         }
         let key = match memory_disk_name {
             // Do not use `join`: an absolute path would replace the disk's name.
@@ -51,14 +51,14 @@ impl DirLock {
             None => dir.canonicalize().map_err(|e| io_error(dir, &e))?,
         };
         if !OPEN_IN_PROCESS.lock().insert(key.clone()) {
-            return Err(locked_error(dir, &own_text));
+            return Err(locked_error(dir, &holder_text));
         }
         // Created before the flock, so that an early return drops it and removes the registry
         // entry.
         let mut lock = DirLock { file: None, key };
         let path = dir.join(LOCK_FILE);
-        // Takes the flock, and writes this process's pid into the file for error messages.
-        match fs.lock(&path, &format!("{own_text}\n")) {
+        // Takes the flock, and writes `holder_text` into the file for error messages.
+        match fs.lock(&path, &format!("{holder_text}\n")) {
             Ok(file) => lock.file = Some(file),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 let text = sys::read_file(fs, &path).unwrap_or_default(); // empty if unreadable
@@ -77,7 +77,7 @@ impl DirLock {
 
 impl Drop for DirLock {
     fn drop(&mut self) {
-        // release the flock first, so that it is free once the registry entry is gone
+        // Release the flock first, so that it is free once the registry entry is gone.
         self.file = None;
         OPEN_IN_PROCESS.lock().remove(&self.key);
     }
@@ -120,7 +120,8 @@ fn locked_error(dir: &Path, holder: &str) -> EngineError {
     let (pid, scope) = holder.split_once(' ').unwrap_or((holder, ""));
     let pid = pid.parse::<u32>().ok();
     let (host, ids) = scope.split_once(' ').unwrap_or_default();
-    // The host name is not compared, because it can change while a process runs.
+    // The host name is not compared, because it can change while a process runs. Empty `ids`, from
+    // a holder without /proc or on an in-memory disk, count as local.
     let is_local = pid_scope().ends_with(ids.trim());
     let (problem, remedy) = match pid {
         None => (

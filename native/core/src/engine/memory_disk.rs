@@ -75,8 +75,8 @@ pub fn limit_memory_disk(name: &str, bytes: Option<u64>) -> Result<(), EngineErr
     Ok(())
 }
 
-/// Simulates a power loss on a disk that no engine has open, such as after a failed `open`. `seed`
-/// determines which unsynced writes survive.
+/// Replaces the disk's files with what a power loss would leave. `seed` determines which unsynced
+/// writes survive. An engine that has the disk open keeps the old files; see `Engine::crash`.
 pub fn crash_memory_disk(name: &str, seed: u64) -> Result<(), EngineError> {
     let crashed = disk(name)?.files.crash(seed);
     if let Some(disk) = DISKS.lock().get_mut(name) {

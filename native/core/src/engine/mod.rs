@@ -7,7 +7,7 @@
 //! new ones.
 //! Out of scope: deciding what is committed and who leads (`ts/raft`, `ts/multiraft`), and N-API
 //! (`native/binding`).
-//! May import: `bytes`, `wal`, `store`, `snapshot`, `command`, `record`, `sys`.
+//! May import: `bytes`, `wal`, `store`, `snapshot`, `command`, `record`, `sys`, `panics`.
 //!
 //! There is one thread each for the WAL, apply, expensive log entries, maintenance, snapshots and
 //! reclaiming the space of deleted files, plus the read and prefetch threads. A panic in any of

@@ -1,8 +1,8 @@
 //! The prefetch threads, which keep many disk reads in flight.
 //!
-//! A read batch is served by one thread, and a group's entries are executed by one thread, key after
-//! key. The latency of the disk would then limit their throughput. So their rows are first loaded
-//! into the block cache in parallel (see `store/read/prefetch.rs`).
+//! A read batch is served by one thread, and a group's entries are executed by one thread, key
+//! after key. The latency of the disk would then limit their throughput. So their rows are first
+//! loaded into the block cache in parallel (see `store/read/prefetch.rs`).
 //!
 //! The threads mostly wait, so their number does not depend on the cores. They are started on
 //! demand, and only while reads are slow: one thread is enough for data in the kernel's page cache.
@@ -18,6 +18,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use super::health::Health;
 use crate::store::RowLookup;
 
+const THREAD_NAME: &str = "eraft-prefetch";
 const THREADS_MAX: usize = 32;
 /// A read that takes this long has waited for the disk.
 const SLOW_READ: Duration = Duration::from_micros(100);
@@ -55,7 +56,9 @@ struct Request {
 
 impl Drop for Request {
     fn drop(&mut self) {
-        self.on_loaded.take().into_iter().for_each(|call| call());
+        if let Some(on_loaded) = self.on_loaded.take() {
+            on_loaded();
+        }
     }
 }
 
@@ -101,7 +104,7 @@ impl PrefetchPool {
     /// Ends all requests without loading their rows.
     pub fn clear(&self) {
         let requests = std::mem::take(&mut self.state.lock().requests);
-        drop(requests);
+        drop(requests); // calls each `on_loaded`, so the lock must not be held
     }
 
     /// Body of the first thread, which also owns the others. Returns when the engine stops.
@@ -142,8 +145,10 @@ impl PrefetchPool {
                 self.wake.wait(&mut state); // the thread that wakes this one counts it as active
                 continue;
             };
-            let has_room = request.loaded_bytes.load(Ordering::Relaxed) < self.request_bytes_max;
-            let Some(row) = rows.next().filter(|_| has_room) else {
+            let is_within_limit =
+                request.loaded_bytes.load(Ordering::Relaxed) < self.request_bytes_max;
+            let Some(row) = rows.next().filter(|_| is_within_limit) else {
+                // Dropping the request may call its `on_loaded`.
                 MutexGuard::unlocked(&mut state, || drop((rows, request)));
                 continue;
             };
@@ -168,11 +173,10 @@ impl PrefetchPool {
             // Started even if no row is waiting, because `submit` can only wake a thread.
             let work = || _ = health.catch_panic(THREAD_NAME, || self.work(scope, health));
             let builder = thread::Builder::new().name(THREAD_NAME.to_owned());
-            let count = usize::from(builder.spawn_scoped(scope, work).is_ok());
-            state.added_threads += count;
-            state.active_threads += count;
+            if builder.spawn_scoped(scope, work).is_ok() {
+                state.added_threads += 1;
+                state.active_threads += 1;
+            }
         }
     }
 }
-
-const THREAD_NAME: &str = "eraft-prefetch";

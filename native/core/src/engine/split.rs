@@ -15,14 +15,14 @@ use super::store_slot::StoreSlot;
 use crate::store::SplitChild;
 use crate::wal::{HardState, Wal, WalError};
 
-/// The groups that splits have created. `count` is their total since the engine was opened.
+/// The groups that splits have created.
 pub(crate) struct SplitChildren {
     store: Arc<StoreSlot>,
     wal: Arc<Wal>,
     groups: Arc<Groups>,
     subscribers: Arc<Subscribers>,
-
     unreported: Mutex<Vec<SplitChild>>,
+    /// The number of children since the engine was opened.
     pub count: AtomicU64,
 }
 

@@ -32,10 +32,11 @@ impl StoreSlot {
 
     /// Exchanges the store with `other`. Returns false if a thread is using it at the moment.
     pub fn try_swap(&self, other: &mut Store) -> bool {
-        let store = self.store.try_write();
-        store
-            .map(|mut store| std::mem::swap(&mut *store, other))
-            .is_some()
+        let Some(mut store) = self.store.try_write() else {
+            return false;
+        };
+        std::mem::swap(&mut *store, other);
+        true
     }
 }
 
@@ -78,6 +79,8 @@ impl StoreFiles {
         Ok(store)
     }
 
+    /// Completes an interrupted discard. A store that is still damaged is opened without
+    /// compactions, which would make it read-only. Otherwise its damage is forgotten.
     fn open_and_verify(&self, damage: &DamageFile) -> Result<Store, StoreError> {
         if damage.record().is_discarding {
             Store::destroy(&self.path, &self.options)?;

@@ -66,7 +66,8 @@ pub(crate) struct UsersFile {
 }
 
 impl UsersFile {
-    /// A file that is damaged, or left over from another directory, yields a table of no bytes.
+    /// A file that is damaged, or left over from another directory, yields a table of no bytes,
+    /// which the caller can tell from having no file. Also writes the table again.
     pub fn load(dir: DataDir, directory_id: u64) -> Result<UsersFile, EngineError> {
         let path = dir.path().join(USERS_FILE);
         let bytes = unless_missing(&path, sys::read_file(dir.fs(), &path))?;
