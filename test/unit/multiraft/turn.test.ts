@@ -68,6 +68,13 @@ test('a batch added during a turn goes into the next record and does not overwri
   assert.equal(Buffer.from(second?.slab.bytes.subarray(64, 70) ?? []).toString(), 'second');
 });
 
+test('abandoned batches no longer count as queued bytes', () => {
+  const proposals = new Proposals(new BufferPool());
+  proposals.add(Buffer.from('first'), DEFAULT_COST_BUDGETS, 1);
+  assert.equal(proposals.abandon(), 1);
+  assert.equal(proposals.bytes, 0);
+});
+
 test('staged records with the same index are distinguished by their term', () => {
   const stagingArea = new StagingArea();
   const slab = new Slab(new BufferPool());

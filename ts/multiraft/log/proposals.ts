@@ -141,6 +141,7 @@ export class Proposals {
 
   /** Discards the accumulated records, and returns the number of batches in them. */
   abandon(): number {
+    this.#activeSlab.clear();
     return this.#records.splice(0).reduce((count, record) => count + record.batchCount, 0);
   }
 
