@@ -29,10 +29,20 @@ export function groupBacklog(own: number, voterBacklogs: readonly (number | unde
  * Spaces writes evenly while RocksDB's compactions are behind. The rate falls continuously as the *backlog* (from 0 to
  * 1; see `StorageProgress.compactionBacklog`) grows, and so settles where compactions keep up. Without this, RocksDB
  * would alternate between full speed and stalls, during which linearizable reads wait too.
+ *
+ * All groups of a node share the rate. Those that have to wait receive *grants* in round-robin order.
  */
-export class WritePacer {
+export class NodePacer {
+  readonly clock: Clock;
   /** The time at which the bytes written so far are paid for. */
   #readyAt = Number.NEGATIVE_INFINITY;
+  /** For each waiting group, oldest first, the function that lets it propose. */
+  readonly #waiting = new Set<() => void>();
+  #timer: Timer | undefined;
+
+  constructor(clock: Clock) {
+    this.clock = clock;
+  }
 
   allows(now: number): boolean {
     return now >= this.#readyAt;
@@ -46,29 +56,18 @@ export class WritePacer {
   spend(bytes: number, backlog: number, now: number): void {
     this.#readyAt = backlog === 0 ? now : Math.max(this.#readyAt, now - BURST_MS) + bytes / bytesPerMs(backlog);
   }
-}
-
-/** Shares one rate among the groups of a node. Those that have to wait are served in turn. */
-export class NodePacer extends WritePacer {
-  readonly clock: Clock;
-  /** For each waiting group, oldest first, the function that lets it propose. */
-  readonly #waiting = new Set<() => void>();
-  #timer: Timer | undefined;
-
-  constructor(clock: Clock) {
-    super();
-    this.clock = clock;
-  }
 
   get waitingCount(): number {
     return this.#waiting.size;
   }
 
-  /** Calls `grant` when it is the group's turn. That function must call `spend`. */
+  /** Calls `grant` when the group is next and the rate allows a write. That function must call `spend`. */
   wait(grant: () => void): void {
     this.#waiting.add(grant);
     // A timer may fire slightly early, and so must not be set to zero repeatedly.
-    this.#timer ??= this.clock.after(Math.max(1, Math.ceil(this.delayMs(this.clock.now()))), () => this.#grantTurns());
+    this.#timer ??= this.clock.after(Math.max(1, Math.ceil(this.delayMs(this.clock.now()))), () =>
+      this.#grantWaiting(),
+    );
   }
 
   cancel(grant: () => void): void {
@@ -77,7 +76,7 @@ export class NodePacer extends WritePacer {
     this.#timer = undefined;
   }
 
-  #grantTurns(): void {
+  #grantWaiting(): void {
     this.#timer = undefined;
     for (const grant of this.#waiting) {
       if (!this.allows(this.clock.now())) {
@@ -97,9 +96,9 @@ export class ProposalPacer {
   /** Requests a turn of the event loop, in which `propose` is called again. */
   readonly #schedule: () => void;
   #backlog = 0;
-  /** The bytes that are paid for and not yet proposed. Undefined unless it is this group's turn. */
+  /** The bytes that are paid for and not yet proposed. Undefined unless this group has a grant. */
   #grantedBytes: number | undefined;
-  /** What earlier turns have paid towards a record that is larger than one step. */
+  /** What earlier grants have paid towards a record that is larger than one step. */
   #savedBytes = 0;
 
   constructor(proposals: Proposals, node: NodePacer, schedule: () => void) {
@@ -126,9 +125,11 @@ export class ProposalPacer {
     return this.#node.delayMs(this.#node.clock.now()) + unpaidBytes / this.#bytesPerMs;
   }
 
-  /** Calls `drain` if the next commands may be proposed now, and waits for a turn for those that remain. */
+  /** Calls `drain` if the next commands may be proposed now, and waits for a grant for those that remain. */
   propose(drain: () => void): void {
-    const [proposals, node, grantedBytes] = [this.#proposals, this.#node, this.#grantedBytes];
+    const proposals = this.#proposals;
+    const node = this.#node;
+    const grantedBytes = this.#grantedBytes;
     this.#grantedBytes = undefined;
     if (this.#backlog === 0) {
       drain();
@@ -145,10 +146,11 @@ export class ProposalPacer {
 
   /**
    * Pays for one step in advance, so that a group which cannot propose now does not hold up the others. A large record
-   * takes several turns, as in deficit round robin, so that it does not delay the small writes of other groups.
+   * takes several grants, as in deficit round robin, so that it does not delay the small writes of other groups.
    */
   readonly #grant = (): void => {
-    const [proposals, node] = [this.#proposals, this.#node];
+    const proposals = this.#proposals;
+    const node = this.#node;
     const bytes = Math.min(proposals.bytes, proposals.stepBytes);
     if (this.#backlog > 0) node.spend(bytes, this.#backlog, node.clock.now());
     this.#savedBytes += bytes;
@@ -156,7 +158,8 @@ export class ProposalPacer {
       node.wait(this.#grant);
       return;
     }
-    [this.#grantedBytes, this.#savedBytes] = [this.#savedBytes, 0];
+    this.#grantedBytes = this.#savedBytes;
+    this.#savedBytes = 0;
     this.#schedule();
   };
 
