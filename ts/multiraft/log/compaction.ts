@@ -14,6 +14,9 @@ const FLUSH_INTERVAL_MS = 1_000;
  */
 const CHECK_INTERVAL_MS = 250;
 
+/** On a nearly full disk, the logs are limited to this part of the reserve. See `#isCrowdingDisk`. */
+const CROWDING_RESERVE_FRACTION = 1 / 4;
+
 type DiskState = Pick<
   StorageProgress,
   'logBytes' | 'storeBytes' | 'diskFull' | 'flushCount' | 'roomBytes' | 'reserveBytes'
@@ -68,7 +71,7 @@ export class LogCompactor {
    */
   maybeCompact(now: number, disk: DiskState, isQuiescent: boolean, snapshots = NO_SNAPSHOT_RETENTION): void {
     const { logBytes, diskFull } = disk;
-    const { storage, limits, logUsage: nodeUsage } = this.#options;
+    const { storage, limits, logUsage } = this.#options;
     const { log, stateMachine } = storage;
     const raft = this.#raft;
     if (raft.installing || (!diskFull && now - this.#lastCheckAt < CHECK_INTERVAL_MS)) return;
@@ -80,21 +83,21 @@ export class LogCompactor {
     const compacted = Math.min(log.compactedIndex(this.#groupId), this.#applier.applied);
     if (compacted >= raft.firstIndex) this.#onCompacted(compacted);
     this.#updateUsage(raft.logBytes, raft.lastIndex + 1 - raft.firstIndex);
-    const limitBytes = logLimitBytes(limits, disk, nodeUsage);
-    nodeUsage.limitBytes = limitBytes;
+    const limitBytes = logLimitBytes(limits, disk, logUsage);
+    logUsage.limitBytes = limitBytes;
     const flushedIndex = stateMachine.flushedIndex(this.#groupId);
     const isRequested = this.#requestedIndex > 0;
     const { retainAfterIndex, logLimitFactor } = snapshots;
     const isCrowding = this.#isCrowdingDisk(disk);
-    const factor = diskFull || isCrowding ? 1 : logLimitBytes(limits, disk, nodeUsage, logLimitFactor) / limitBytes;
-    // Neither a flush nor the compaction of other groups would free these entries.
-    this.#setRetainedBytes(
-      factor > 1 && nodeUsage.bytes <= factor * limitBytes ? raft.bytesAfter(retainAfterIndex) : 0,
-    );
+    // Snapshot transfers raise the limit only as far as the disk space allows.
+    const factor = diskFull || isCrowding ? 1 : logLimitBytes(limits, disk, logUsage, logLimitFactor) / limitBytes;
+    // Neither a flush nor the compaction of other groups would free the entries that are retained for them.
+    this.#setRetainedBytes(factor > 1 && logUsage.bytes <= factor * limitBytes ? raft.bytesAfter(retainAfterIndex) : 0);
+    const maxLogBytes = isCrowding ? Math.min(limitBytes, CROWDING_RESERVE_FRACTION * disk.reserveBytes) : limitBytes;
     const target = compactionIndex({
       raft,
-      total: nodeUsage,
-      limits: { ...limits, maxLogBytes: isCrowding ? Math.min(limitBytes, disk.reserveBytes / 4) : limitBytes },
+      total: logUsage,
+      limits: { ...limits, maxLogBytes },
       flushedIndex,
       retainAfterIndex,
       logLimitFactor: factor,
@@ -106,11 +109,15 @@ export class LogCompactor {
       log.compact(this.#groupId, target);
     this.#compactionTarget = Math.max(this.#compactionTarget, target);
     if (flushedIndex >= this.#requestedIndex) this.#requestedIndex = 0;
-    const isTooLong = isCrowding || Math.max(logBytes, nodeUsage.bytes) - nodeUsage.retainedBytes > limitBytes;
-    if (!isTooLong && !isRequested) return;
-    if (now - nodeUsage.lastFlushRequestAt < FLUSH_INTERVAL_MS || flushedIndex >= this.#applier.applied) return;
-    nodeUsage.lastFlushRequestAt = now;
-    stateMachine.flush();
+    const isTooLong = isCrowding || Math.max(logBytes, logUsage.bytes) - logUsage.retainedBytes > limitBytes;
+    if ((isTooLong || isRequested) && flushedIndex < this.#applier.applied) this.#requestFlush(now);
+  }
+
+  #requestFlush(now: number): void {
+    const { storage, logUsage } = this.#options;
+    if (now - logUsage.lastFlushRequestAt < FLUSH_INTERVAL_MS) return;
+    logUsage.lastFlushRequestAt = now;
+    storage.stateMachine.flush();
   }
 
   /** Removes this replica from the node's totals. */
@@ -122,15 +129,16 @@ export class LogCompactor {
 
   /** Returns whether a quiescent replica may have more to compact than at the last check. Does not call the storage. */
   #needsCheck({ logBytes, diskFull, flushCount }: DiskState): boolean {
-    const { logUsage: nodeUsage } = this.#options;
+    const { logUsage } = this.#options;
     const isCompactionPending = this.#requestedIndex > 0 || this.#compactionTarget >= this.#raft.firstIndex;
-    const isLowOnSpace = diskFull || Math.max(logBytes, nodeUsage.bytes) > nodeUsage.limitBytes;
+    const isLowOnSpace = diskFull || Math.max(logBytes, logUsage.bytes) > logUsage.limitBytes;
     return isCompactionPending || isLowOnSpace || flushCount !== this.#lastFlushCount;
   }
 
   /** Returns true if the entries that are kept for lagging members are about to take the last room for new data. */
   #isCrowdingDisk({ roomBytes, reserveBytes }: DiskState): boolean {
-    return roomBytes < reserveBytes / 4 && this.#options.logUsage.bytes > reserveBytes / 4;
+    const thresholdBytes = CROWDING_RESERVE_FRACTION * reserveBytes;
+    return roomBytes < thresholdBytes && this.#options.logUsage.bytes > thresholdBytes;
   }
 
   #updateUsage(bytes: number, entryCount: number): void {

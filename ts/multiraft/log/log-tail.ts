@@ -1,4 +1,4 @@
-// The way of a record into the WAL. The leader seals it, or a follower receives and validates it. It is then staged
+// The path of a record into the WAL. The leader seals it, or a follower receives and validates it. It is then staged
 // until a `Ready` names its entry, submitted, and pending until the WAL reports it durable.
 
 import type { Clock } from '../../base/clock.js';
@@ -25,6 +25,25 @@ import type { WalBatch, WalWrite } from './wal-batch.js';
 
 /** The revision of a group's first command. */
 const FIRST_REVISION = 1;
+/** The most that log time may advance from one record to the next. */
+export const LOG_TIME_STEP_MS_MAX = 60_000;
+
+const NO_RECORD_INFO = new Float64Array(0);
+const KINDS: ReadonlySet<number> = new Set(Object.values(RECORD_KINDS));
+/**
+ * The largest allowed gap between the revisions of consecutive entries. Gaps have two causes. Restoring a cluster from
+ * a backup skips 2^32 revisions. A transaction across several shards makes each of them skip past the revisions of the
+ * others.
+ */
+export const REVISIONS_SKIPPED_MAX = 2 ** 33;
+
+/** The end of a log. The next record must not have a lower log time or revision. */
+export interface LogEnd {
+  readonly index: number;
+  readonly term: number;
+  readonly time: number;
+  readonly nextRevision: number;
+}
 
 interface StagedWrite extends WalWrite {
   readonly staged: readonly StagedRecord[];
@@ -326,25 +345,6 @@ function concatenate(records: readonly StagedRecord[]): Uint8Array {
   return Buffer.concat(parts);
 }
 
-/** The most that log time may advance from one record to the next. */
-export const LOG_TIME_STEP_MS_MAX = 60_000;
-
-const EMPTY = new Float64Array(0);
-const KINDS: ReadonlySet<number> = new Set(Object.values(RECORD_KINDS));
-/**
- * The largest allowed gap between the revisions of consecutive entries. Gaps have two causes. Restoring a cluster from
- * a backup skips 2^32 revisions. A transaction across several shards makes each of them skip past the revisions of the
- * others.
- */
-export const REVISIONS_SKIPPED_MAX = 2 ** 33;
-/** The end of a log. The next record must not have a lower log time or revision. */
-export interface LogEnd {
-  readonly index: number;
-  readonly term: number;
-  readonly time: number;
-  readonly nextRevision: number;
-}
-
 /**
  * Handles the records of incoming appends. This class copies the records into a buffer that lasts until the end of the
  * event-loop turn, has the storage engine verify each one, and extracts the indexes, terms and sizes that the Raft core
@@ -359,7 +359,7 @@ export class InboundAppends {
   /** Describes this version of eraft, to detect configurations that need a newer one. */
   readonly #build: BuildInfo;
   /** The header fields that the storage engine has decoded: `RECORD_INFO_LENGTH` numbers per record. */
-  #recordInfo = EMPTY;
+  #recordInfo = NO_RECORD_INFO;
 
   constructor(log: LogStore, stagingArea: StagingArea, build: BuildInfo, bufferPool: BufferPool) {
     this.#slab = new Slab(bufferPool);
@@ -397,42 +397,40 @@ export class InboundAppends {
       this.#recordInfo.subarray(0, count * RECORD_INFO_LENGTH),
     );
     if (validCount !== count) throw malformed(`append claims ${count} records but ${validCount} are valid`);
-    const { index, logTerm } = message;
+    const { index: prevIndex, logTerm: prevTerm } = message;
     // Each record must continue the time and revisions of its predecessor. Those of the first predecessor are known
     // exactly only if it ends the log or arrived in this turn. Otherwise only bounds are known. The lookup is by index
     // and term, so `bytes` is a placeholder.
     const prevRecord =
-      index === logEnd.index && logTerm === logEnd.term
+      prevIndex === logEnd.index && prevTerm === logEnd.term
         ? logEnd
-        : this.#stagingArea.find({ index, term: logTerm, bytes: 0 });
+        : this.#stagingArea.find({ index: prevIndex, term: prevTerm, bytes: 0 });
     let prevLowerBound: LogEnd = {
-      index,
-      term: logTerm,
+      index: prevIndex,
+      term: prevTerm,
       time: prevRecord?.time ?? 0,
       nextRevision: prevRecord?.nextRevision ?? 0,
     };
     // If the preceding record is earlier in the local log, its time and revision are at most those of the log's end.
-    let prevUpperBound = prevRecord === undefined && hasPrevEntry && index < logEnd.index ? logEnd : prevLowerBound;
+    let prevUpperBound = prevRecord === undefined && hasPrevEntry && prevIndex < logEnd.index ? logEnd : prevLowerBound;
     let position = offset;
     for (let i = 0; i < count; i++) {
       const record = this.#validateRecord(i, group, message.term, prevLowerBound, prevUpperBound);
-      const { kind, bytes, time, nextRevision } = record;
-      const { index, term } = record;
+      const { index, term, kind, bytes, time, nextRevision } = record;
       const entry: LogEntry =
         kind === RECORD_KINDS.conf ? this.#decodeConfEntry(index, term, position, bytes) : { index, term, bytes };
       entries.push(entry);
-      const end = position + bytes;
       this.#stagingArea.add({
         entry,
         slab: this.#slab,
         start: position,
-        end,
+        end: position + bytes,
         kind,
         time,
         nextRevision,
         from: message.from,
       });
-      position = end;
+      position += bytes;
       prevLowerBound = record;
       prevUpperBound = record;
     }
