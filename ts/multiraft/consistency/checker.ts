@@ -183,20 +183,25 @@ export class ConsistencyChecker {
     replica.schedule();
   }
 
-  /** Starts the stored rebuilds that are not running. Those of one group take turns. */
+  /** Starts the stored rebuilds that are not running. */
   #resumeRebuilds(now: number): void {
     this.#nextResumeAt = now + START_INTERVAL_MS;
     for (const replica of this.#options.scheduler.all) {
       if (!replica.isEstablishedLeader || replica.isQuarantined) continue;
-      if (this.#operations.get(replica.groupId)?.request !== undefined) continue;
-      const stored = [...replica.conf.members].filter(([, { rebuild }]) => rebuild !== undefined);
-      if (stored.length === 0) this.#rebuildBackoff.delete(replica);
-      const { attempts = 0, until = now } = this.#rebuildBackoff.get(replica) ?? {};
-      const reachable = stored.filter(([member]) => this.#procedureOptions.isConnected(nodeOf(member)));
-      const [member, { rebuild } = {}] = reachable.at(attempts % reachable.length) ?? [];
-      if (member !== undefined && now >= until)
-        this.#start(replica, { type: 'rebuild', node: nodeOf(member), from: rebuild?.from });
+      if (this.#operations.get(replica.groupId)?.request === undefined) this.#resumeRebuild(replica, now);
     }
+  }
+
+  /** Each attempt takes the next of the group's stored rebuilds, so that one that keeps failing blocks no other. */
+  #resumeRebuild(replica: Replica, now: number): void {
+    const stored = [...replica.conf.members].flatMap(([member, { rebuild }]) =>
+      rebuild === undefined ? [] : [{ node: nodeOf(member), from: rebuild.from }],
+    );
+    if (stored.length === 0) this.#rebuildBackoff.delete(replica);
+    const { attempts = 0, until = now } = this.#rebuildBackoff.get(replica) ?? {};
+    const reachable = stored.filter(({ node }) => this.#procedureOptions.isConnected(node));
+    const next = reachable.length === 0 ? undefined : reachable[attempts % reachable.length];
+    if (next !== undefined && now >= until) this.#start(replica, { type: 'rebuild', ...next });
   }
 
   /**
@@ -252,6 +257,7 @@ export class ConsistencyChecker {
         operation.outcome = step.value;
         this.#retryAt.set(replica, this.#options.clock.now() + this.#limitDelay(RETRY_DELAY_MS));
       } catch (error) {
+        // A rebuild reports all expected failures with this code. Any other error stops the node.
         if (!(error instanceof EraftError) || error.code !== 'ERAFT_BAD_REQUEST') throw error;
         operation.outcome = error;
         this.#options.logger.warn('a rebuild has failed', { group: replica.groupId, error });
@@ -264,6 +270,7 @@ export class ConsistencyChecker {
     this.#operations.delete(replica.groupId);
   }
 
+  /** Caps a delay at an eighth of `checkIntervalMs`, unless that is zero, which disables background checks. */
   #limitDelay(delayMs: number): number {
     return Math.min(delayMs, (this.#options.checkIntervalMs || Number.POSITIVE_INFINITY) / 8);
   }

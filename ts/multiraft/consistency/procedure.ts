@@ -1,6 +1,6 @@
 // The leader's side of consistency checks: the steps of checking a group, and of rebuilding one of its replicas. The
-// steps are generators. Each `yield` waits for the next tick or report, so a procedure reads in the order of its steps,
-// and ends at once when it is dropped.
+// steps are generators. Each `yield` waits for the next tick or client poll, so a procedure reads in the order of its
+// steps, and ends at once when it is dropped.
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
@@ -60,7 +60,8 @@ export class Procedure {
   onReport(node: number, { term, id, status }: ReplicaTaskReport): void {
     const task = this.#tasks.find(({ member }) => nodeOf(member) === node);
     if (task === undefined || !isRunning(task) || id !== this.#taskId || term !== this.#replica.term) return;
-    Object.assign(task, { lastReportAt: this.#options.clock.now(), status });
+    task.lastReportAt = this.#options.clock.now();
+    task.status = status;
   }
 
   /** Compares all members, and records the verdict in the group's configuration. */
@@ -90,6 +91,7 @@ export class Procedure {
     const { lastIndex: index, latestConf: raftConf } = replica;
     const isCurrent = (): boolean => replica.confIndex === confIndex && !replica.hasSplitAfter(index);
     const startedAtMs = Math.max(0, Math.floor(this.#options.unixMs()));
+    // While a replica is being replaced, its node has two members. Only the newer one is compared.
     const members = [...new Set([...conf.members.keys()].map((id) => replicaOnNode(conf, nodeOf(id))))];
     const tasks = yield* this.#runTasks('digest', members, index, isCurrent);
     if (!isCurrent()) return undefined;
@@ -123,7 +125,11 @@ export class Procedure {
       isWanted = false;
     }
     // The verdict is broadcast once it is applied. Wait for that, so that the status agrees with the check's result.
-    for (const { confIndex } = this.#replica; this.#replica.appliedIndex < confIndex; yield) this.#replica.applyNow();
+    const { confIndex } = this.#replica;
+    while (this.#replica.appliedIndex < confIndex) {
+      this.#replica.applyNow();
+      yield;
+    }
     return isRecorded === true;
   }
 
@@ -161,7 +167,9 @@ export class Procedure {
   }
 
   *#rebuild(member: ReplicaId, from: number | undefined): Steps<ShardCheck> {
-    const [shard, node, leader] = [this.#replica.groupId, nodeOf(member), nodeOf(this.#replica.replicaId)];
+    const shard = this.#replica.groupId;
+    const node = nodeOf(member);
+    const leader = nodeOf(this.#replica.replicaId);
     const check = yield* this.check();
     // A leader that this check has marked transfers its leadership, and the next leader starts again.
     while (this.#replica.isQuarantined) yield;
@@ -196,7 +204,8 @@ export class Procedure {
 
   /** A node replaces its damaged store by itself. */
   *#awaitStoreRepair(member: ReplicaId): Steps<ShardCheck> {
-    const [{ damage, groupId: shard }, node] = [this.#replica, nodeOf(member)];
+    const { damage, groupId: shard } = this.#replica;
+    const node = nodeOf(member);
     for (let notice = damage.noticeOf(member); notice !== undefined; notice = damage.noticeOf(member)) {
       if (notice.hasConflict)
         throw rebuildError(shard, node, 'that node may hold the only copy of lost writes. Run eraft doctor');
@@ -288,7 +297,8 @@ function isConfirmed({ outcome, diverged, replicas }: ShardCheck, node: number):
  * @throws EraftError if the request is invalid.
  */
 export function rebuildChange({ conf, groupId, replicaId }: Replica, node: number, from: number | undefined) {
-  const [replica, leader] = [replicaOnNode(conf, node), nodeOf(replicaId)];
+  const replica = replicaOnNode(conf, node);
+  const leader = nodeOf(replicaId);
   const stored = conf.members.get(replica)?.rebuild;
   const refusal = (reason: string) => new EraftError('ERAFT_BAD_REQUEST', reason);
   if (replica === 0) throw refusal(`node ${node} has no replica of shard ${groupId}`);
