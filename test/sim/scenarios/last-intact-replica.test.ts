@@ -205,7 +205,7 @@ test('a node does not discard its store for a peer that has been removed without
 
 test('nodes that find their stores stale at the same time do not all discard them', async (t) => {
   await using harness = await open(7905, { splits: '5' });
-  t.mock.method(StaleStoreDetector.prototype, 'isStale', (_: number, rebuildCount: number) => rebuildCount === 0);
+  t.mock.method(StaleStoreDetector.prototype, 'check', (_: number, rebuildCount: number) => rebuildCount === 0);
   await harness.runFor(LONG_WAIT_MS);
   assert.equal(await get(harness, '2'), '5');
   assert.ok(harness.sim.ids.some((id) => discardsOf(harness, id) === 0));

@@ -11,7 +11,7 @@ import type { KvStateMachine } from '../../storage/index.js';
 import type { ControlMessageSender } from '../peers/control-messages.js';
 
 /**
- * A confirmation counts for this long after it arrives, so that a waiting step notices a copy that is damaged since.
+ * A confirmation counts for this long after it arrives, so that a waiting step notices later damage to the copy.
  */
 export const CONFIRMATION_LIFETIME_MS = 2_000;
 /** The interval between requests doubles from the first to the second value. */
@@ -64,12 +64,12 @@ export class Confirmations {
   }
 
   /**
-   * Asks `nodes` for a group, and the members of the shards that have since been split off it. This node responds at
-   * once.
+   * Asks `nodes` to confirm their copies of a group. Also asks the members of the shards that have since been split off
+   * it. This node responds at once.
    */
   request(group: number, nodes: readonly number[], purpose = this.purpose): void {
     this.#send(group, nodes, purpose);
-    const splitOff = new Set(this.#of(group).flatMap((confirmation) => this.#splitOff(confirmation) ?? []));
+    const splitOff = new Set(this.#unexpiredOf(group).flatMap((confirmation) => this.#splitOff(confirmation) ?? []));
     for (const shard of splitOff) this.#send(shard.group, this.#options.shardMap.nodesOf(shard.group), purpose);
   }
 
@@ -84,7 +84,7 @@ export class Confirmations {
   /** Ignores the confirmations of other steps. */
   add(confirmation: CopyConfirmation): void {
     if (confirmation.id !== this.id) return;
-    const others = this.#of(confirmation.group).filter(
+    const others = this.#unexpiredOf(confirmation.group).filter(
       ({ replica }) => nodeOf(replica) !== nodeOf(confirmation.replica),
     );
     this.#byGroup.set(confirmation.group, [...others, { ...confirmation, receivedAt: this.#options.clock.now() }]);
@@ -94,15 +94,15 @@ export class Confirmations {
   coversLocalRange(group: number, accepts: (confirmation: CopyConfirmation) => boolean): boolean {
     // Any copy of a new shard is later than the local one, and no step in that shard relies on this node.
     const isConfirmed = (shard: ShardDescriptor) => this.ofShard(shard).length > 0;
-    return this.#of(group).some((each) => accepts(each) && this.#splitOff(each)?.every(isConfirmed) === true);
+    return this.#unexpiredOf(group).some((each) => accepts(each) && this.#splitOff(each)?.every(isConfirmed) === true);
   }
 
   /** Returns the confirmations that cover the whole key range which the shard map has for the shard. */
   ofShard({ group, end }: ShardDescriptor): readonly CopyConfirmation[] {
-    return this.#of(group).filter((each) => endsNoLater(end, each.end));
+    return this.#unexpiredOf(group).filter((each) => endsNoLater(end, each.end));
   }
 
-  #of(group: number): readonly ReceivedConfirmation[] {
+  #unexpiredOf(group: number): readonly ReceivedConfirmation[] {
     const oldest = this.#options.clock.now() - CONFIRMATION_LIFETIME_MS;
     return this.#byGroup.get(group)?.filter(({ receivedAt }) => receivedAt > oldest) ?? [];
   }

@@ -13,6 +13,10 @@ import type { LogCompactorOptions } from '../log/compaction.js';
 export const NOTICE_LIFETIME_MS = 2_000;
 /** For this long after a start, an intact peer may merely not have connected yet. */
 const CONNECT_WAIT_MS = 5_000;
+/** A replica that applies nothing takes entries until the node's logs reach this multiple of their limit. */
+const BACKLOG_LIMIT_FACTOR = 2;
+/** One that waits for a snapshot, and that no quorum needs, stops once the logs exceed this part of the disk's room. */
+const BACKLOG_ROOM_FRACTION = 1 / 32;
 
 export type DataState =
   | { readonly kind: 'intact' }
@@ -81,6 +85,7 @@ export class ReplicaDamage {
     return notice && this.#node.clock.now() - notice.receivedAt < NOTICE_LIFETIME_MS ? notice : undefined;
   }
 
+  /** Returns whether a member, which may be this replica, is known to have damaged or missing data. */
   affects(member: ReplicaId): boolean {
     return member === this.#options.raft.id ? !this.isIntact : this.noticeOf(member) !== undefined;
   }
@@ -137,6 +142,7 @@ export class ReplicaDamage {
     );
   }
 
+  /** A damaged member may take over the leadership only if it has a state and this replica has none. */
   mayBeTransferee(member: ReplicaId): boolean {
     const notice = this.noticeOf(member);
     return !this.#options.isDiverged(member) && (notice === undefined || (notice.hasState && !this.hasUsableState));
@@ -168,18 +174,18 @@ export class ReplicaDamage {
     const { raft } = this.#options;
     if (this.canApply || end === start || raft.termAt(raft.lastIndex) !== message.term) return false;
     // Entries that the snapshot will replace must not take the space that it needs.
-    const isCrowding = this.#node.logUsage.bytes > this.#node.roomBytesOf(nodeOf(raft.id)) / 32;
+    const isCrowding = this.#node.logUsage.bytes > BACKLOG_ROOM_FRACTION * this.#node.roomBytesOf(nodeOf(raft.id));
     if (isCrowding && raft.leaderCommit > raft.lastIndex && !this.hasUsableState && this.hasQuorumWithoutSelf)
       return true;
-    return this.#node.logUsage.bytes > 2 * this.#node.logUsage.limitBytes;
+    return this.#node.logUsage.bytes > BACKLOG_LIMIT_FACTOR * this.#node.logUsage.limitBytes;
   }
 
   /** Checks the entries that a message names. Returns whether the replica has a conflict. */
-  stopIfContradicted(m: Message): boolean {
-    if (m.type !== 'append' && m.type !== 'snapshot') return false;
-    this.checkLeaderEntry(m.from, m.term, m.index, m.logTerm);
-    if (m.type === 'append' && m.index < this.#options.raft.commit)
-      for (const { index, term } of m.entries) this.checkLeaderEntry(m.from, m.term, index, term);
+  stopIfContradicted(message: Message): boolean {
+    if (message.type !== 'append' && message.type !== 'snapshot') return false;
+    this.checkLeaderEntry(message.from, message.term, message.index, message.logTerm);
+    if (message.type === 'append' && message.index < this.#options.raft.commit)
+      for (const { index, term } of message.entries) this.checkLeaderEntry(message.from, message.term, index, term);
     return this.hasConflict;
   }
 

@@ -37,7 +37,7 @@ export class Scrubber {
     this.advance();
   }
 
-  /** Called on each tick, which repeats a read that has failed. */
+  /** Reads the next replica of the current pass. Also called on each tick, to repeat a read that has failed. */
   advance(): void {
     const pass = this.#pass;
     if (pass === undefined || this.#isReading) return;
@@ -73,6 +73,7 @@ export class Scrubber {
     return false;
   }
 
+  /** @param range - The response of `DamageStore.scrub`: length of the first key u32, first key, end key. */
   #onDamaged(group: number, range: Uint8Array): void {
     const firstEnd = 4 + u32At(range, 0);
     const keys = formatRange({ first: range.subarray(4, firstEnd), end: range.subarray(firstEnd) });

@@ -9,6 +9,9 @@ const DELAY_MS_MIN = 5_000;
 /** Space may return by itself, so the node first waits for about as long as a slow rebuild would take. */
 const REBUILD_BYTES_PER_MS = 10_000;
 
+/** Each earlier rebuild multiplies the delay by this, in case the estimates are wrong. */
+const BACKOFF_FACTOR = 4;
+
 interface StaleStoreOptions {
   readonly nodeId: number;
   readonly replicas: () => readonly Replica[];
@@ -29,25 +32,32 @@ export class StaleStoreDetector {
     this.#options = options;
   }
 
-  /** Called on each tick. Each earlier rebuild lengthens the delay, in case the estimates are wrong. */
-  isStale(now: number, rebuildCount: number): boolean {
+  /** Called on each tick. Returns true once the store has been stale for long enough to be replaced. */
+  check(now: number, rebuildCount: number): boolean {
     const bytes = this.#bytesToRebuild();
-    this.#staleSince = bytes === undefined ? undefined : (this.#staleSince ?? now);
-    return now - (this.#staleSince ?? now) > 4 ** rebuildCount * (DELAY_MS_MIN + (bytes ?? 0) / REBUILD_BYTES_PER_MS);
+    if (bytes === undefined) {
+      this.#staleSince = undefined;
+      return false;
+    }
+    this.#staleSince ??= now;
+    return now - this.#staleSince > BACKOFF_FACTOR ** rebuildCount * (DELAY_MS_MIN + bytes / REBUILD_BYTES_PER_MS);
   }
 
   /** Undefined unless a rebuild is needed, fits on this disk, and costs no shard its quorum. */
   #bytesToRebuild(): number | undefined {
     const { nodeId, replicas, shardMap, links, progress } = this.#options;
     const { diskFull, storeBytes, roomBytes, reserveBytes, isReserveLow } = progress();
+    // Discarding a store that is small compared to the room would gain little space.
     if (diskFull || roomBytes > 2 * storeBytes || !replicas().some((replica) => replica.lacksSpaceToCatchUp)) return;
     if (!shardMap.isComplete) return;
     const sizes = shardMap.shards
       .filter(({ nodes, learners }) => nodes.includes(nodeId) || learners.includes(nodeId))
       .map(({ bytes }) => SHARD_SIZE_MARGIN * bytes);
     const total = sizes.reduce((sum, bytes) => sum + bytes, 0);
+    // Freed space first refills the reserve, of which at most half is used unless it is low.
     const usedReserveMax = roomBytes > 0 ? 0 : reserveBytes / (isReserveLow ? 1 : 2);
     const canSupply = (node: number) => node !== nodeId && links.canReach(node);
+    // A replica is dispensable if it is empty, or if the other intact and reachable voters are a quorum.
     const isDispensable = ({ latestConf: { voters, outgoing }, lastIndex, damage }: Replica): boolean => {
       const intact = voters.filter((id) => damage.isUsableSource(id) && canSupply(nodeOf(id)));
       return lastIndex === 0 || (outgoing.length === 0 && 2 * intact.length > voters.length);

@@ -110,7 +110,7 @@ export class StoreRepair {
   }
 
   #checkStaleness(now: number): void {
-    const isStale = this.#options.staleStore.isStale(now, this.discardCount);
+    const isStale = this.#options.staleStore.check(now, this.discardCount);
     if (isStale && !this.#hasDamage) this.#planDiscard('stale');
     if (!isStale && this.#phase.kind === 'confirming' && this.#phase.cause === 'stale')
       this.#phase = { kind: 'intact' };
@@ -215,7 +215,7 @@ export class StoreRepair {
   // Tested:  test/sim/scenarios/last-intact-replica.test.ts
   #isReplaceable(replica: Replica, { confirmations, sources }: Confirming): boolean {
     const { groupId, conf, confIndex, lastIndex, term, damage } = replica;
-    if (damage.state.kind === 'conflict') return false;
+    if (damage.hasConflict) return false;
     const flushedIndex = this.#options.storage.stateMachine.flushedIndex(groupId);
     const continuesInLog = ({ index }: CopyConfirmation) =>
       index >= Math.max(replica.status().firstIndex - 1, flushedIndex);
@@ -254,7 +254,7 @@ export class StoreRepair {
       const { damage, groupId: group } = replica;
       if (damage.isIntact && !isDiscardPlanned) continue;
       const source = this.#snapshotSource(replica);
-      const hasConflict = damage.state.kind === 'conflict' || (isDiscardPlanned && this.#hasConflicts) || undefined;
+      const hasConflict = damage.hasConflict || (isDiscardPlanned && this.#hasConflicts) || undefined;
       for (const node of this.#peersOf(replica)) {
         const snapshotIndexMin = node === source ? damage.snapshotIndexMin : undefined;
         const notice = { group, hasState: damage.hasUsableState, hasConflict, snapshotIndexMin };
