@@ -369,7 +369,7 @@ export class Admission {
     this.#repair.onMessage(message);
   }
 
-  /** Builds this node's hello for peer `to`. */
+  /** Returns this node's hello for peer `to`. Also records which incarnation the hello confirms to that peer. */
   hello(to: ReplicaId): PeerHello {
     const { nodeId, storage, labels, initialCluster } = this.#options;
     const { voters, outgoing } = this.metaReplica.latestConf;
@@ -423,19 +423,9 @@ export class Admission {
   onHello(hello: PeerHello, shards: ShardReplicas): void {
     const peerAddress = hello.peerAddress && tryParseHostPort(hello.peerAddress) ? hello.peerAddress : undefined;
     const peerHello = { ...hello, peerAddress };
-    const { clientAddress, directoryId, levelMax, labels, isLogDamaged } = peerHello;
     if (this.membership.directoryIdOf(peerHello.node) === undefined)
       this.#recentlyJoined.set(peerHello.node, peerAddress === undefined ? [] : [peerAddress]);
-    const { error: peerError } = this.#peerTable.infoOf(peerHello.node);
-    this.#peerTable.peers.set(peerHello.node, {
-      clientAddress,
-      directoryId,
-      levelMax,
-      labels,
-      starts: this.#peerTable.startsAfterHello(peerHello.node, peerHello.incarnation),
-      isRepairing: isLogDamaged,
-      error: peerError,
-    });
+    this.#peerTable.onHello(peerHello);
     if (this.membership.onHello(peerHello)) this.#persistence.saveMembers();
     const isTermNewlyKnown = this.#repair.onHello(peerHello);
     const rollbackReason = this.#incarnations.onHello(peerHello);
@@ -479,7 +469,7 @@ export class Admission {
   /** Called when a connection to a peer fails or is refused, and with null when that error is cleared. */
   onPeerError(id: ReplicaId, peerError: PeerError | null): void {
     const wasRejected = this.#isRejectedByPeers;
-    this.#peerTable.peers.set(id, { ...this.#peerTable.infoOf(id), error: peerError });
+    this.#peerTable.setError(id, peerError);
     if (this.#isRejectedByPeers && !wasRejected)
       this.#options.logger.warn(this.#warnings.rejectedByPeersWarning, { event: 'removed' });
     this.#updateDuplicateNodeState();
@@ -522,7 +512,7 @@ export class Admission {
   }
 
   #onIdentityMismatch(reason: string): void {
-    this.#warnings.onIdentityMismatch(reason, this.membership.directoryId);
+    this.#warnings.onIdentityMismatch(reason);
     this.#options.onMembershipStateChange(this);
   }
 }

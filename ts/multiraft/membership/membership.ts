@@ -18,6 +18,7 @@ import {
 import type { DirectoryId, PeerHello } from '../../proto/peer-hello.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import { nextFeatureLevel } from './feature-level.js';
+import type { GroupMembers } from './group-members.js';
 import type { KnownMembers } from './recovery-quorum.js';
 
 /** A node's relationship to its cluster. */
@@ -80,7 +81,8 @@ export interface MembershipInit {
 //          contradicts the recorded one is refused in the handshake (ts/transport/handshake.ts), so no message of that
 //          node reaches a Raft core.
 // Tested:  test/unit/multiraft/membership.test.ts, test/unit/kv/wiped-disk.test.ts
-export class Membership {
+/** The meta group's committed configuration, and this node's own state as a member. */
+export class Membership implements GroupMembers {
   readonly id: ReplicaId;
   readonly directoryId: DirectoryId;
   readonly build: Build;
@@ -142,9 +144,9 @@ export class Membership {
     return [...this.#conf.members.keys()].sort((a, b) => a - b);
   }
 
-  /** The voters and learners, formatted for logs. Empty during a joint configuration. */
-  get description(): string {
-    if (isJoint(this.#conf)) return '';
+  /** The voters and learners, formatted for logs. Undefined during a joint configuration. */
+  get description(): string | undefined {
+    if (isJoint(this.#conf)) return undefined;
     const inRole = (role: number): string =>
       this.ids.filter((id) => this.#conf.members.get(id)?.role === role).join(', ');
     const [voters, learners] = [inRole(ROLE.voter), inRole(ROLE.learner)];

@@ -1,6 +1,5 @@
 import type { Logger } from '../../base/logger.js';
 import { confStateOf } from '../../proto/group-conf.js';
-import type { DirectoryId } from '../../proto/peer-hello.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { PeerTable } from '../peers/peer-table.js';
 import type { Membership } from './membership.js';
@@ -15,7 +14,7 @@ export class MembershipWarnings {
   #exclusionWarning: string | undefined;
   /** Set while this node cannot listen for connections from peers. */
   #listenWarning: string | undefined;
-  #loggedMembers: string;
+  #loggedMembers: string | undefined;
   #loggedLevel: number;
 
   constructor(membership: Membership, peerTable: PeerTable, logger: Logger) {
@@ -69,9 +68,10 @@ export class MembershipWarnings {
   logChanges(): boolean {
     const { id: node, description, conf } = this.#membership;
     const { number: levelNumber, since: sinceVersion } = conf.level;
-    // The description is empty during a joint configuration, which is not logged.
-    const membersChanged = description !== '' && description !== this.#loggedMembers;
+    // A joint configuration has no description, and is not logged.
+    const membersChanged = description !== undefined && description !== this.#loggedMembers;
     if (membersChanged) {
+      this.#loggedMembers = description;
       const voters = confStateOf(conf).voters.toSorted((a, b) => a - b);
       this.#logger.info(`cluster members: ${description}`, { node, voters });
     }
@@ -79,7 +79,6 @@ export class MembershipWarnings {
       const message = `feature level ${levelNumber} is now active; eraft versions before ${sinceVersion} are refused`;
       this.#logger.info(message, { node, featureLevel: levelNumber });
     }
-    if (membersChanged) this.#loggedMembers = description;
     this.#loggedLevel = levelNumber;
     return membersChanged;
   }
@@ -91,18 +90,15 @@ export class MembershipWarnings {
     this.#logger.warn(this.#exclusionWarning, { event: 'removed' });
   }
 
-  /**
-   * Called when the cluster knows this node by a different data directory.
-   * @param directoryId - The random id of the directory that this node runs on.
-   */
-  onIdentityMismatch(reason: string, directoryId: DirectoryId): void {
+  /** Called when the cluster knows this node by a different data directory. */
+  onIdentityMismatch(reason: string): void {
     this.#exclusionWarning =
       `node ${this.#nodeId} does not participate: ${reason}. Its data directory was wiped or replaced; ` +
       'restore the original directory, or join as a new node (--join)';
     this.#logger.error(this.#exclusionWarning, {
       event: 'identity-mismatch',
       code: 'ERAFT_IDENTITY_MISMATCH',
-      directoryId,
+      directoryId: this.#membership.directoryId,
     });
   }
 

@@ -2,6 +2,7 @@ import type { Clock } from '../../base/clock.js';
 import type { FeatureLevel } from '../../base/feature-level.js';
 import type { Labels } from '../../base/labels.js';
 import { deleteKeys } from '../../base/objects.js';
+import type { PeerHello } from '../../proto/peer-hello.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { PeerError } from '../../transport/peer-error.js';
 
@@ -69,8 +70,17 @@ export class PeerTable {
     return { ms: this.#clock.now() - (since ?? this.#startedAt), wasConnected: since !== undefined };
   }
 
-  /** Returns the peer's `starts` after a hello from `incarnation`. */
-  startsAfterHello(node: ReplicaId, incarnation: string): PeerInfo['starts'] {
+  onHello({ node, incarnation, clientAddress, directoryId, levelMax, labels, isLogDamaged }: PeerHello): void {
+    const { error } = this.infoOf(node);
+    const starts = this.#startsAfterHello(node, incarnation);
+    this.peers.set(node, { clientAddress, directoryId, levelMax, labels, starts, isRepairing: isLogDamaged, error });
+  }
+
+  setError(node: ReplicaId, error: PeerError | null): void {
+    this.peers.set(node, { ...this.infoOf(node), error });
+  }
+
+  #startsAfterHello(node: ReplicaId, incarnation: string): PeerInfo['starts'] {
     const { starts } = this.infoOf(node);
     if (starts.some((start) => start.incarnation === incarnation)) return starts;
     return [...starts, { incarnation, at: this.#clock.now() }].slice(-STARTS_MAX);
