@@ -6,6 +6,7 @@ import type { Replica } from './replica.js';
 import { StorageResponses } from './request-tags.js';
 import type { Tick } from './tick-pacer.js';
 
+/** How often the state that is kept about removed peers is dropped. */
 const FORGET_INTERVAL_MS = 5_000;
 
 // SAFETY: most turns skip the control steps.
@@ -195,39 +196,47 @@ export class EventLoop {
     storage.stateMachine.startDeferredApply();
   }
 
-  tick({ now, afterPause, skippedTicks, nextDelayMs }: Tick): void {
-    const { logger, nodeId, busyPoller, scheduler, admission, quiescence, metaReplica } = this.#components;
-    const { laggingFollowers, lifecycle, descriptorBroadcast, fail } = this.#components;
-    const { partitionDetector, consistencyChecker, links, slowLeaderDetector, wallClocks } = this.#components;
-    if (afterPause)
+  tick(tick: Tick): void {
+    const { logger, nodeId, busyPoller, scheduler, fail } = this.#components;
+    if (tick.afterPause)
       logger.warn('this process was paused: a tick came late by more than two heartbeat intervals', {
         node: nodeId,
       });
     busyPoller?.endWait(/* isTick */ true);
     try {
-      // Group commit holds proposals back until the WAL write in flight ends. Release them, so that a stalled disk
-      // delays them by at most a tick. Groups can then still commit on their followers' disks.
-      scheduler.endGroupCommit();
-      admission.retryAdmission();
-      const { activeReplicas } = quiescence;
-      quiescence.tick(now, nextDelayMs, /* mayQuiesce */ (replica) => replica !== metaReplica);
-      laggingFollowers.recount(activeReplicas);
-      if (admission.isAdmitted) metaReplica.addSkippedTicks(skippedTicks);
-      scheduler.tick(now, afterPause, admission.isAdmitted);
-      lifecycle.tick(activeReplicas);
-      this.#components.replicationMonitor.tick(now);
-      this.#components.storeRepair.tick(now);
-      descriptorBroadcast.measureSizes(now, activeReplicas);
-      for (const task of [descriptorBroadcast, partitionDetector, consistencyChecker, links, slowLeaderDetector])
-        task.tick(now);
-      wallClocks.tick();
-      if (now >= this.#nextForgetAt) this.#forgetRemovedPeers(now);
-      this.#components.diskHealthLog.onRoom(scheduler.progress);
-      this.#service.onTick(now);
+      this.#tickReplicas(tick);
+      this.#tickBackgroundTasks(tick.now);
+      this.#service.onTick(tick.now);
     } catch (error) {
       fail(error);
     }
     scheduler.requestControlTurn();
+  }
+
+  #tickReplicas({ now, afterPause, skippedTicks, nextDelayMs }: Tick): void {
+    const { scheduler, admission, quiescence, metaReplica, laggingFollowers } = this.#components;
+    // Group commit holds proposals back until the WAL write in flight ends. Release them, so that a stalled disk
+    // delays them by at most a tick. Groups can then still commit on their followers' disks.
+    scheduler.endGroupCommit();
+    admission.retryAdmission();
+    quiescence.tick(now, nextDelayMs, /* mayQuiesce */ (replica) => replica !== metaReplica);
+    laggingFollowers.recount(quiescence.activeReplicas);
+    if (admission.isAdmitted) metaReplica.addSkippedTicks(skippedTicks);
+    scheduler.tick(now, afterPause, admission.isAdmitted);
+  }
+
+  #tickBackgroundTasks(now: number): void {
+    const { scheduler, quiescence, lifecycle, replicationMonitor, storeRepair, descriptorBroadcast } = this.#components;
+    const { partitionDetector, consistencyChecker, links, slowLeaderDetector, wallClocks } = this.#components;
+    lifecycle.tick(quiescence.activeReplicas);
+    replicationMonitor.tick(now);
+    storeRepair.tick(now);
+    descriptorBroadcast.measureSizes(now, quiescence.activeReplicas);
+    for (const task of [descriptorBroadcast, partitionDetector, consistencyChecker, links, slowLeaderDetector])
+      task.tick(now);
+    wallClocks.tick();
+    if (now >= this.#nextForgetAt) this.#forgetRemovedPeers(now);
+    this.#components.diskHealthLog.onRoom(scheduler.progress);
   }
 
   /** Runs periodically, because a replica that lags may still address a peer after its removal. */

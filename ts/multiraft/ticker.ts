@@ -80,9 +80,10 @@ export class Ticker {
     this.#lastFiredAt = now;
     this.#schedule(1, now);
     if (lateMs <= this.#pauseThresholdMs) this.#tick(now, /* afterPause */ false, ticks);
-    else
-      this.#clock.endOfTurn(() =>
-        this.#clock.endOfTurn(() => this.#running && this.#tick(this.#clock.now(), /* afterPause */ true, 1)),
-      );
+    else this.#clock.endOfTurn(() => this.#clock.endOfTurn(() => this.#tickAfterPause()));
+  }
+
+  #tickAfterPause(): void {
+    if (this.#running) this.#tick(this.#clock.now(), /* afterPause */ true, /* elapsedTicks */ 1);
   }
 }

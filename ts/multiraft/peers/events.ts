@@ -37,6 +37,7 @@ interface PeerEventsOptions extends Components {
  * that handle them.
  */
 export class PeerEvents implements NetworkHandler {
+  /** Public for the simulator, which finds a node through its network handler. */
   readonly localNode: LocalNode;
   readonly #options: PeerEventsOptions;
 
@@ -119,8 +120,8 @@ export class PeerEvents implements NetworkHandler {
     this.#options.admission.onListenStatus(problem);
   }
 
-  onJoinRequest(frame: Uint8Array, request: JoinConnection): void {
-    this.#options.service.onJoinRequest(frame, request);
+  onJoinRequest(frame: Uint8Array, connection: JoinConnection): void {
+    this.#options.service.onJoinRequest(frame, connection);
     this.#options.scheduler.requestControlTurn();
   }
 
@@ -222,40 +223,43 @@ export class PeerEvents implements NetworkHandler {
     return replica?.replicaId === to ? replica : undefined;
   }
 
+  /**
+   * The messages that are handled here also apply while this node does not participate in Raft, for example during log
+   * repair. The node still routes client requests then, and so needs the shard descriptors.
+   */
   #onControlMessages(from: number, head: Uint8Array): void {
-    const { isParticipating } = this.#options.admission;
-    const { lifecycle, descriptorBroadcast, partitionDetector, links } = this.#options;
+    const { admission, descriptorBroadcast, wallClocks, partitionDetector, links, clock } = this.#options;
+    const { isParticipating } = admission;
     for (const message of decodeControlMessages(head)) {
-      // The cases before the `isParticipating` check also apply while this node does not participate in Raft, for
-      // example during log repair. The node still routes client requests then, and so needs the shard descriptors.
       if (message.type === 'descriptor') descriptorBroadcast.onDescriptor(message);
       else if (message.type === 'digest') descriptorBroadcast.onDigest(from, message.sums);
-      else if (message.type === 'readClock' || message.type === 'clock')
-        this.#options.wallClocks.onMessage(from, message);
+      else if (message.type === 'readClock' || message.type === 'clock') wallClocks.onMessage(from, message);
       else if (message.type === 'unreachableCount' || message.type === 'reconnect')
-        partitionDetector.onControlMessage(from, message, this.#options.clock.now());
-      else if (message.type === 'ping' || message.type === 'pong')
-        links.onControlMessage(from, message, this.#options.clock.now());
-      else if (!isParticipating) continue;
-      else if (message.type === 'termStart') this.#onTermStart(from, message);
-      else if (message.type === 'damageNotice' || message.type === 'damageReply')
-        this.#options.storeRepair.onControlMessage(from, message);
-      else if (message.type === 'copyRequest') this.#options.storeRepair.onCopyRequest(from, message);
-      else if (message.type === 'copyConfirmation') this.#onCopyConfirmation(from, message);
-      else if (message.type === 'discardSources') this.#options.storeRepair.onDiscardSources(message);
-      else if (message.type === 'replicaTask' || message.type === 'replicaTaskReport')
-        this.#options.consistencyChecker.onControlMessage(from, message);
-      else if (message.type === 'quiesce' || message.type === 'quiesced' || message.type === 'unquiesce')
-        this.#onQuiesceMessage(from, message);
-      else if (message.type === 'split' || message.type === 'place' || message.type === 'transferLeadership')
-        this.#onPlacementCommand(from, message);
-      else if (message.type === 'leaseRequest' || message.type === 'leaseGrant' || message.type === 'leaseReturn')
-        this.#options.scheduler.find(message.group)?.onLeaseMessage(from, message);
-      else if (message.type === 'load') this.#options.service.onLoadReport(from, message);
-      else lifecycle.onControlMessage(from, message);
-      // `replicaLost` (a replica has lost its data) was passed to `lifecycle` above. It is also a placement command,
-      // which makes the shard's leader remove that replica.
-      if (message.type === 'replicaLost') this.#onPlacementCommand(from, message);
+        partitionDetector.onControlMessage(from, message, clock.now());
+      else if (message.type === 'ping' || message.type === 'pong') links.onControlMessage(from, message, clock.now());
+      else if (isParticipating) this.#onReplicaControlMessage(from, message);
+    }
+  }
+
+  #onReplicaControlMessage(from: number, message: ControlMessage): void {
+    const { storeRepair, consistencyChecker, scheduler, service, lifecycle } = this.#options;
+    const { type } = message;
+    if (type === 'termStart') this.#onTermStart(from, message);
+    else if (type === 'damageNotice' || type === 'damageReply') storeRepair.onControlMessage(from, message);
+    else if (type === 'copyRequest') storeRepair.onCopyRequest(from, message);
+    else if (type === 'copyConfirmation') this.#onCopyConfirmation(from, message);
+    else if (type === 'discardSources') storeRepair.onDiscardSources(message);
+    else if (type === 'replicaTask' || type === 'replicaTaskReport') consistencyChecker.onControlMessage(from, message);
+    else if (type === 'quiesce' || type === 'quiesced' || type === 'unquiesce') this.#onQuiesceMessage(from, message);
+    else if (type === 'split' || type === 'place' || type === 'transferLeadership')
+      this.#onPlacementCommand(from, message);
+    else if (type === 'leaseRequest' || type === 'leaseGrant' || type === 'leaseReturn')
+      scheduler.find(message.group)?.onLeaseMessage(from, message);
+    else if (type === 'load') service.onLoadReport(from, message);
+    else {
+      lifecycle.onControlMessage(from, message);
+      // This one is also a placement command, which makes the shard's leader remove the lost replica.
+      if (type === 'replicaLost') this.#onPlacementCommand(from, message);
     }
   }
 

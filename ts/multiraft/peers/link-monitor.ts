@@ -52,7 +52,7 @@ export interface LinkMonitorOptions {
 
 class Latency {
   #samplesMs: number[] = [];
-  #slowest = { ms: 0, until: 0 };
+  #lastSlow = { ms: 0, until: 0 };
 
   /** Undefined until there are enough samples. */
   get ms(): number | undefined {
@@ -61,13 +61,13 @@ class Latency {
 
   /** Like `ms`, but a slow value is kept for `HOLD_DOWN_MS`. */
   heldMs(now: number): number | undefined {
-    return now < this.#slowest.until ? this.#slowest.ms : this.ms;
+    return now < this.#lastSlow.until ? this.#lastSlow.ms : this.ms;
   }
 
   addSample(sampleMs: number, now: number): void {
     this.#samplesMs = [...this.#samplesMs.slice(1 - SAMPLE_COUNT), Math.floor(sampleMs)];
     const { ms = 0 } = this;
-    if (ms >= SLOW_LATENCY_MS) this.#slowest = { ms, until: now + HOLD_DOWN_MS };
+    if (ms >= SLOW_LATENCY_MS) this.#lastSlow = { ms, until: now + HOLD_DOWN_MS };
   }
 
   clearSamples(): void {
@@ -220,11 +220,18 @@ export class LinkMonitor {
 
   /** Evaluates the links and pings the peers, once per interval, and whenever the disk space has changed much. */
   tick(now: number): void {
-    const [roomBytes, reserve] = [this.#options.roomBytes(), this.reserveOf(this.#options.nodeId)];
+    const roomBytes = this.#options.roomBytes();
+    const reserve = this.reserveOf(this.#options.nodeId);
     if (now - this.#lastPingAt < PING_INTERVAL_MS && this.#isSpaceAsReported(roomBytes, reserve)) return;
     this.#reportedSpace = { roomBytes, reserveLeftBytes: reserve?.leftBytes ?? 0 };
     this.#lastPingAt = now;
-    const { nodeId, nodes, isConnected, controlMessages } = this.#options;
+    this.#measureDisk(now);
+    this.#evaluateLinks(now);
+    this.#sendPings(now, roomBytes, reserve);
+  }
+
+  #evaluateLinks(now: number): void {
+    const { nodeId, nodes, isConnected } = this.#options;
     const peers = nodes().filter((node) => node !== nodeId);
     this.#links = new Map(peers.map((peer) => [peer, this.#links.get(peer) ?? new Link(now)]));
     for (const [peer, link] of this.#links) {
@@ -234,17 +241,21 @@ export class LinkMonitor {
     this.#leastPeerRoomBytes = Math.min(...peers.map((peer) => this.roomBytesOf(peer)));
     const working = [...this.#links].filter(([peer, link]) => isConnected(peer) && !link.isSilent(now));
     this.#ownLinks = working.map(([node, link]) => ({ node, roundTripMs: link.roundTrip.heldMs(now) }));
-    const syncMs = this.#measureDisk(now);
     const reports = [...this.#ownLinks, ...working.flatMap(([, { peerLinks }]) => peerLinks)];
     this.hasSlowLinkOrDisk = reports.some(
       ({ node, roundTripMs = 0 }) => roundTripMs + this.#syncMsOf(node) >= SLOW_LATENCY_MS,
     );
     this.#chooseRelays(working, now);
+  }
+
+  #sendPings(now: number, roomBytes: number, reserve: DiskReserve | undefined): void {
+    const { isConnected, controlMessages } = this.#options;
+    const syncMs = this.#syncLatency.heldMs(now);
     const ping = { sentAt: Math.floor(now), links: this.#ownLinks, durablePosition: this.#options.durablePosition() };
     const backlogPercent = Math.round(100 * this.#options.compactionBacklog());
     const disk = { syncMs, roomBytes, ...(reserve && { reserve }), ...(backlogPercent > 0 && { backlogPercent }) };
     const replicationFault = this.#options.replicationFault();
-    for (const peer of peers.filter(isConnected))
+    for (const peer of [...this.#links.keys()].filter(isConnected))
       controlMessages.send(peer, { type: 'ping', group: META_GROUP, ...ping, ...disk, replicationFault });
   }
 
@@ -255,10 +266,9 @@ export class LinkMonitor {
     return reserve === undefined || Math.abs(reserve.leftBytes - reported.reserveLeftBytes) <= reserve.bytes / 16;
   }
 
-  #measureDisk(now: number): number | undefined {
+  #measureDisk(now: number): void {
     const sampleMs = this.#options.syncTimer.takeShortestMs();
     if (sampleMs !== undefined) this.#syncLatency.addSample(sampleMs, now);
-    return this.#syncLatency.heldMs(now);
   }
 
   /** A disk that has not been measured counts as fast. */

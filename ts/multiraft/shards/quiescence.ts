@@ -158,16 +158,27 @@ export class Quiescence {
       else if (idle?.index !== index) this.#idlePeriods.set(replica, { since: now, index });
       else if (now - idle.since >= IDLE_MS) this.#requestQuiesce(replica, now);
     }
-    // Four times per election timeout, send keep-alives, and wake the followers whose leader's node is silent.
+    // The remaining steps run four times per election timeout.
     if (now + nextDelayMs - this.#lastLivenessCheckAt < this.#options.electionTimeoutMs / 4) return;
     this.#lastLivenessCheckAt = now;
+    this.#checkLiveness(now);
+    this.#reconfirmLeaders(now);
+  }
+
+  /** Sends keep-alives, and wakes the followers whose leader's node is silent. */
+  #checkLiveness(now: number): void {
     for (const [node, replicas] of this.#quiescentByPeer) {
       if (replicas.size > 0 && this.#options.isConnected(node)) this.#options.controlMessages.sendKeepAlive(node);
       if (now - (this.#lastSeenAt.get(node) ?? now) <= this.#options.electionTimeoutMs) continue;
       for (const replica of [...replicas]) if (replica.role !== 'leader') this.unquiesce(replica);
     }
-    // Once `RECONFIRM_INTERVAL_MS` has passed, a leader repeats its `quiesce` request, and unquiesces if the replies
-    // take longer than an election timeout. A follower unquiesces if no request arrives for a second such interval.
+  }
+
+  /**
+   * Once `RECONFIRM_INTERVAL_MS` has passed, a leader repeats its `quiesce` request, and unquiesces if the replies take
+   * longer than an election timeout. A follower unquiesces if no request arrives for a second such interval.
+   */
+  #reconfirmLeaders(now: number): void {
     for (const [replica, since] of this.#quiescentSince) {
       const overdueMs = now - since - RECONFIRM_INTERVAL_MS;
       if (overdueMs <= 0) break;
@@ -205,7 +216,7 @@ export class Quiescence {
 
   #requestQuiesce(replica: Replica, now: number): void {
     const { groupId: group, conf, term, lastIndex: index } = replica;
-    // restart the idle period, so that `tick` asks again if a follower does not reply
+    // Restart the idle period, so that `tick` asks again if a follower does not reply.
     this.#idlePeriods.set(replica, { since: now, index });
     const peers = [...conf.members.keys()].filter((id) => id !== replica.replicaId).map(nodeOf);
     const pendingNodes = new Set(peers.filter((peer) => this.#options.isConnected(peer)));
