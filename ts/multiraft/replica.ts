@@ -147,7 +147,6 @@ export class Replica implements ReplicaHandle, AppendSource {
   readonly changes: MembershipChanges;
   readonly removalGuard: RemovalGuard;
   #appliedObserver: ((applied: number) => void) | null = null;
-  readonly #nodeId: number;
   readonly #options: ReplicaOptions;
   readonly #membership: GroupMembers;
   readonly #createSnapshotManager: () => SnapshotManager;
@@ -176,71 +175,83 @@ export class Replica implements ReplicaHandle, AppendSource {
   #lastRoleState = { role: '', term: 0, leader: 0 };
 
   constructor(options: ReplicaOptions, init: ReplicaInit, createSnapshotManager: SnapshotManagerFactory) {
-    const { groupId, recovery, membership, onConfCommitted } = init;
-    const { storage, limits, times, clock, bufferPool, scheduler, timers, peers, wallClocks, diskHealthLog } = options;
-    const changes = new MembershipChanges(groupId);
-    this.changes = changes;
-    const splits = this.#splits;
-    const pendingWrites = this.#pendingWrites;
+    const { groupId, recovery, membership } = init;
+    const { storage, limits, times, clock, bufferPool, scheduler, timers, confirmations, diskHealthLog } = options;
     this.groupId = groupId;
-    this.#nodeId = nodeOf(membership.id);
     this.#options = options;
     this.#membership = membership;
-    const { clusterLeaseMs } = options.leases;
-    const { confirmations } = options;
+    this.changes = new MembershipChanges(groupId);
     const isUsableSource = (id: ReplicaId) => this.damage.isUsableSource(id);
-    const removalGuard = new RemovalGuard({ groupId, confirmations, isUsableSource });
-    this.removalGuard = removalGuard;
-    const isDamaged = (id: ReplicaId) => this.damage.affects(id);
-    const confEntries = new ConfEntries(
-      { membership, changes, peers, clusterLeaseMs, onConfCommitted, isDamaged, removalGuard },
-      recovery.confRecords,
-    );
-    const proposals = new Proposals(bufferPool);
+    this.removalGuard = new RemovalGuard({ groupId, confirmations, isUsableSource });
+    this.#confEntries = this.#createConfEntries(init);
+
     const tickMs = times.heartbeatIntervalMs / TICKS_PER_HEARTBEAT;
-    const initialState = initialRaftState(recovery, confEntries.initialConfs(recovery.lastIndex));
+    const initialState = initialRaftState(recovery, this.#confEntries.initialConfs(recovery.lastIndex));
     const raft = new RaftNode(this.#raftConfig(tickMs), initialState);
+    this.#raft = raft;
+    this.#initialCounts = { committed: raft.commit, applied: recovery.appliedIndex };
+    this.damage = this.#createDamage();
+
+    const schedule = () => this.scheduleData();
+    this.#applier = new Applier(storage.stateMachine, groupId, recovery.appliedIndex, limits, schedule, timers.apply);
+    this.#proposals = new Proposals(bufferPool);
+    this.#pacer = new ProposalPacer(this.#proposals, options.nodePacer, schedule);
+    this.#logTail = this.#createLogTail(recovery);
+    this.#proposer = this.#createProposer();
+    this.#compactor = new LogCompactor(options, groupId, raft, this.#applier);
+    this.#createSnapshotManager = this.#bindSnapshotTarget(init, createSnapshotManager);
+
+    const pendingWrites = this.#pendingWrites;
+    const stallMs = times.electionTimeoutMs;
+    this.#diskHealth = new DiskHealthMonitor({ groupId, raft, pendingWrites, clock, diskHealthLog, stallMs });
     this.#commitPiggyback = new CommitPiggyback(raft, timers.commitNotice, tickMs, () =>
       scheduler.scheduleDataQuietly(this),
     );
-    this.damage = new ReplicaDamage(options, {
-      groupId,
-      raft,
-      isConnected: peers.isConnected,
-      isDiverged: (id) => confEntries.isDiverged(id),
-      onStateChange: (state, hasStoppedApplying) => this.#onDataStateChange(state, hasStoppedApplying),
-    });
-    const schedule = () => this.scheduleData();
-    const applier = new Applier(storage.stateMachine, groupId, recovery.appliedIndex, limits, schedule, timers.apply);
-    this.#confEntries = confEntries;
-    this.#proposals = proposals;
-    this.#pacer = new ProposalPacer(proposals, options.nodePacer, schedule);
-    this.#raft = raft;
-    this.#applier = applier;
-    const build = toBuildInfo(membership.build);
-    const lastTerm = raft.termAt(recovery.lastIndex);
-    const logTail = new LogTail(storage.log, clock, bufferPool, build, confEntries, splits, recovery, lastTerm);
-    this.#logTail = logTail;
-    this.#proposer = new Proposer({
-      groupId,
-      raft,
-      applier,
-      proposals,
-      splits,
-      logTail,
-      confEntries,
-      membership,
-      wallClocks,
-      damage: this.damage,
-    });
-    this.#createSnapshotManager = this.#bindSnapshotTarget(init, createSnapshotManager);
-    this.#compactor = new LogCompactor(options, groupId, raft, applier);
-    this.#initialCounts = { committed: this.#raft.commit, applied: recovery.appliedIndex };
-    const stallMs = times.electionTimeoutMs;
-    this.#diskHealth = new DiskHealthMonitor({ groupId, raft, pendingWrites, clock, diskHealthLog, stallMs });
     this.#termGuard = new TermGuard(clock, () => this.#raft.term);
     this.#readRounds = this.#createReadRounds();
     this.#leases = this.#createLeases();
+  }
+
+  #createConfEntries({ membership, recovery, onConfCommitted }: ReplicaInit): ConfEntries {
+    const { changes, removalGuard } = this;
+    const { peers, leases } = this.#options;
+    const isDamaged = (id: ReplicaId) => this.damage.affects(id);
+    return new ConfEntries(
+      { membership, changes, peers, clusterLeaseMs: leases.clusterLeaseMs, onConfCommitted, isDamaged, removalGuard },
+      recovery.confRecords,
+    );
+  }
+
+  #createDamage(): ReplicaDamage {
+    return new ReplicaDamage(this.#options, {
+      groupId: this.groupId,
+      raft: this.#raft,
+      isConnected: this.#options.peers.isConnected,
+      isDiverged: (id) => this.#confEntries.isDiverged(id),
+      onStateChange: (state, hasStoppedApplying) => this.#onDataStateChange(state, hasStoppedApplying),
+    });
+  }
+
+  #createLogTail(recovery: GroupRecovery): LogTail {
+    const { storage, clock, bufferPool } = this.#options;
+    const build = toBuildInfo(this.#membership.build);
+    const lastTerm = this.#raft.termAt(recovery.lastIndex);
+    return new LogTail(storage.log, clock, bufferPool, build, this.#confEntries, this.#splits, recovery, lastTerm);
+  }
+
+  #createProposer(): Proposer {
+    return new Proposer({
+      groupId: this.groupId,
+      raft: this.#raft,
+      applier: this.#applier,
+      proposals: this.#proposals,
+      splits: this.#splits,
+      logTail: this.#logTail,
+      confEntries: this.#confEntries,
+      membership: this.#membership,
+      wallClocks: this.#options.wallClocks,
+      damage: this.damage,
+    });
   }
 
   #createReadRounds(): ReplicaReadRounds {
@@ -563,7 +574,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     if (previous.role !== role || previous.leader !== leader) {
       const { logger } = this.#options;
       const groupField = this.groupId === META_GROUP ? {} : { group: this.groupId };
-      logger.info('role', { node: this.#nodeId, ...groupField, role, term, leader: nodeOf(leader) });
+      logger.info('role', { node: nodeOf(this.replicaId), ...groupField, role, term, leader: nodeOf(leader) });
     }
     this.#lastRoleState = { role, term, leader };
     return true;
@@ -760,7 +771,7 @@ export class Replica implements ReplicaHandle, AppendSource {
    *   sent it.
    */
   receive(incoming: IncomingMessage, tail: Uint8Array): Message | null {
-    // While the WAL's queue is full, drop any message that carries records.
+    // While the WAL's queue is full or the disk's reserve is being preserved, drop any message that carries records.
     if (this.#blockedReady !== null && incoming.end > incoming.start) return null;
     if (this.#isFallingBehind && incoming.end > incoming.start) return null;
     if (
@@ -771,6 +782,7 @@ export class Replica implements ReplicaHandle, AppendSource {
       return null;
     const hasPrevEntry = incoming.message.type === 'append' && this.#hasPrevEntry(incoming.message);
     const message = this.#logTail.receive(incoming, tail, hasPrevEntry);
+    // The first check saw only the preceding entry, because the message's own entries were not decoded yet.
     if (this.damage.stopIfContradicted(message)) return null;
     const problem = this.#raft.validateMessage(message);
     if (problem !== undefined)
@@ -1065,6 +1077,7 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   #onDataStateChange(state: DataState, hasStoppedApplying: boolean): void {
     if (state.kind === 'missing') {
+      // The applied index returns to zero, but `entryCounts` must not fall.
       this.#initialCounts.applied -= this.#applier.applied;
       this.#applier.onStateLost();
     } else if (state.kind === 'conflict') {
