@@ -15,8 +15,6 @@ interface RecoveringFollower {
   lastChunkAt: number;
 }
 
-type FollowerTest = (followerId: ReplicaId, time: number) => boolean;
-
 /**
  * Retains the log for followers that recover from a snapshot, until they have caught up.
  *
@@ -40,15 +38,19 @@ export class SnapshotLogRetention {
   onTransferStarted(followerId: ReplicaId, index: number, firstIndex: number, now: number): void {
     const previous = this.#followers.get(followerId);
     const attempts = previous === undefined ? 1 : previous.attempts + Number(previous.index < firstIndex - 1);
+    // Another attempt is not progress, so the follower keeps its earlier times.
     this.#followers.set(followerId, { lastProgressAt: now, lastChunkAt: now, ...previous, attempts, index });
   }
 
+  /** Called when the follower has stored a chunk. */
   onProgress(followerId: ReplicaId, now: number): void {
     const follower = this.#followers.get(followerId);
-    if (follower !== undefined) follower.lastProgressAt = follower.lastChunkAt = now;
+    if (follower === undefined) return;
+    follower.lastProgressAt = now;
+    follower.lastChunkAt = now;
   }
 
-  someByLastChunk(test: FollowerTest): boolean {
+  someFollower(test: (followerId: ReplicaId, lastChunkAt: number) => boolean): boolean {
     return [...this.#followers].some(([id, { lastChunkAt }]) => test(id, lastChunkAt));
   }
 
@@ -58,14 +60,14 @@ export class SnapshotLogRetention {
   }
 
   /**
-   * Advances each follower's `index` to its match index. Stops tracking followers that have left the group, are gone, or
-   * are within `trailingLogBytes` of the end of the log.
+   * Advances each follower's `index` to its match index. Stops tracking followers that have left the group, are gone,
+   * or are within `trailingLogBytes` of the end of the log.
    */
   update(
     raft: Pick<RaftNode, 'role' | 'progress' | 'suffixStart'>,
     trailingLogBytes: number,
     now: number,
-    isGone: FollowerTest,
+    isGone: (followerId: ReplicaId, lastProgressAt: number) => boolean,
   ): void {
     if (this.#followers.size === 0) return;
     if (raft.role !== 'leader') this.#followers.clear();
@@ -88,7 +90,7 @@ export class SnapshotLogRetention {
     return Math.min(...[...this.#followers.values()].map(({ index }) => index));
   }
 
-  /** The factor by which the log may exceed its configured size and entry limits while followers are recovering. */
+  /** The factor by which the log may exceed its size limit while followers are recovering. */
   get logLimitFactor(): number {
     const attempts = Math.max(1, ...[...this.#followers.values()].map((follower) => follower.attempts));
     return Math.min(2 ** attempts, LOG_LIMIT_FACTOR_MAX);

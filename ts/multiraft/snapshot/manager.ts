@@ -72,7 +72,7 @@ export class SnapshotManager {
     return this.#sender.retainAfterIndex;
   }
 
-  /** The factor by which the log may exceed its configured size and entry limits to honour `retainAfterIndex`. */
+  /** The factor by which the log may exceed its size limit to honour `retainAfterIndex`. */
   get logLimitFactor(): number {
     return this.#sender.logRetention.logLimitFactor;
   }
@@ -175,7 +175,7 @@ export class SnapshotManager {
     }
     this.#options.logger.info('installing a snapshot', { group: this.#target.group, index: position.index });
     const conf = this.#target.confForSnapshot(header.conf);
-    this.streams.install(position, conf, (error) => {
+    this.streams.install(position, conf, (error, _) => {
       if (this.#stopped) return;
       if (error !== null) {
         this.#onInstallFailed(position, error);

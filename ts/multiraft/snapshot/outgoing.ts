@@ -22,7 +22,8 @@ interface Chunk {
  * acknowledged, and a transfer can resume at any of those.
  *
  * The window follows the queueing delay, as in LEDBAT (RFC 6817). It grows while acknowledgements take about as long as
- * the fastest one did, and shrinks when they take longer. A transfer thus uses the capacity that other work leaves free.
+ * the fastest one did, and shrinks when they take longer. A transfer thus uses the capacity that other work leaves
+ * free.
  */
 export class OutgoingSnapshot {
   readonly announcement: SnapshotAnnouncement;

@@ -59,8 +59,8 @@ interface IncomingTransfer {
 
 /**
  * Receives one snapshot at a time, normally from the leader. The leader first sends an *offer* that describes the
- * snapshot, then the chunks, and finally Raft's snapshot message, which carries no data. An offer of a different snapshot
- * replaces the transfer in progress.
+ * snapshot, then the chunks, and finally Raft's snapshot message, which carries no data. An offer of a different
+ * snapshot replaces the transfer in progress.
  *
  * SAFETY: bytes from the network are about to replace the replica's whole state.
  * Claim:   the Raft core (`RaftNode`) learns of a snapshot only when all of it is received and verified, and the old
@@ -102,7 +102,7 @@ export class SnapshotReceiver {
     const progress = { acceptedChunks: 0, storedChunks: 0, receivedBytes: 0, lastActivityAt: clock.now() };
     const incoming: IncomingTransfer = { from, offer, state: { kind: 'starting' }, ...progress };
     this.#incoming = incoming;
-    streams.receive({ index, term, id, bytes }, (error) => {
+    streams.receive({ index, term, id, bytes }, (error, _) => {
       if (this.#incoming !== incoming) return;
       this.indexWithoutSpace = undefined;
       if (error !== null) {
@@ -126,7 +126,7 @@ export class SnapshotReceiver {
     this.#options.snapshotTraffic.receivedBytes += chunk.length;
     this.#options.streams.receiveChunk(chunk, (error, progress) => {
       if (this.#incoming !== incoming) return;
-      if (progress === null) {
+      if (error !== null) {
         this.#abandon(incoming, error);
         return;
       }
@@ -163,8 +163,8 @@ export class SnapshotReceiver {
   }
 
   /**
-   * Discards the snapshot if log replication has made it obsolete, or its sender has gone. Called each time the replica
-   * is processed.
+   * Discards the snapshot if log replication has made it obsolete, or its sender has gone. Called in each control turn
+   * of the replica.
    */
   discardObsolete(): void {
     const { raft, restoreIndexMin, clock } = this.#options;
@@ -239,18 +239,17 @@ export class SnapshotReceiver {
   }
 
   /** Ends a transfer after a disk error or an invalid chunk. */
-  #abandon(incoming: IncomingTransfer, error: EraftError | null): void {
+  #abandon(incoming: IncomingTransfer, error: EraftError): void {
     this.discard();
-    if (error?.code === 'ERAFT_DISK_FULL') this.indexWithoutSpace = incoming.offer.index;
+    if (error.code === 'ERAFT_DISK_FULL') this.indexWithoutSpace = incoming.offer.index;
     const { from, offer } = incoming;
-    const [code, reason] = [error?.code ?? 'ERAFT_FAILED', error?.message ?? 'the snapshot was not accepted'];
-    this.#reply(from, { kind: 'rejected', transferId: offer.transferId, code, reason });
+    this.#reply(from, { kind: 'rejected', transferId: offer.transferId, code: error.code, reason: error.message });
     const { group, logger } = this.#options;
     logger.warn('refused a snapshot', { peer: from, group, index: offer.index, error });
   }
 
   #reply(to: number, response: SnapshotResponse): void {
     const frame = encodeSnapshotAck({ group: this.#options.group, ...response });
-    if (this.#options.network.send(to, frame, /* payload */ [])) this.#options.requestNetworkFlush();
+    if (this.#options.network.send(to, frame, /* tail */ [])) this.#options.requestNetworkFlush();
   }
 }

@@ -31,7 +31,7 @@ const REFUSED_BYTES_PER_MS = 20_000;
 /** The same, if the space ran out during the transfer, which is expensive to repeat. */
 const ABORTED_BYTES_PER_MS = 1_000;
 
-/** What the snapshot transfers of all replicas on a node share. */
+/** What a node provides for the snapshot transfers of a replica. All replicas share everything except `streams`. */
 export interface NodeSnapshotOptions {
   readonly streams: SnapshotStreams;
   readonly network: Network;
@@ -139,7 +139,7 @@ export class SnapshotSender {
    */
   get hasRecoveringFollower(): boolean {
     const isSending = [...this.#transfers.values()].some(({ phase }) => phase.kind === 'sending');
-    return isSending || this.logRetention.someByLastChunk((id, at) => this.#isConnected(id) && this.#isRecent(at));
+    return isSending || this.logRetention.someFollower((id, at) => this.#isConnected(id) && this.#isRecent(at));
   }
 
   #isConnected(member: ReplicaId): boolean {
@@ -231,7 +231,7 @@ export class SnapshotSender {
     this.#sendChunks(transfer);
   }
 
-  /** Starts, continues and times out transfers. Called each time the replica is processed, and thus on each tick. */
+  /** Starts, continues and times out transfers. Called in each control turn of the replica, and thus on each tick. */
   advance(): void {
     const { raft, clock, limits, requestedIndex, roomBytesOf, isQuarantined } = this.#options;
     for (const [to, { at, roomBytes }] of this.#retries)
@@ -307,7 +307,7 @@ export class SnapshotSender {
     streams.open((error, opened) => {
       if (transfer.phase !== opening) {
         if (opened !== null) streams.close(opened.stream);
-      } else if (opened === null) this.#fail(transfer, error?.message ?? 'cannot open a snapshot');
+      } else if (error !== null) this.#fail(transfer, error.message);
       else {
         transfer.lastProgressAt = clock.now();
         this.#offer(transfer, new OutgoingSnapshot(streams, opened));
@@ -416,7 +416,7 @@ export class SnapshotSender {
   }
 
   #end(transfer: Transfer): void {
-    this.#setPhase(transfer, { kind: 'queued' });
+    this.#setPhase(transfer, { kind: 'queued' }); // releases its view and its stream
     this.#transfers.delete(transfer.to);
   }
 }

@@ -66,7 +66,7 @@ export class StorageSnapshotStreams implements SnapshotStreams {
   }
 }
 
-/** Decodes the response to `SnapshotStore.openSnapshot`. */
+/** Decodes the response to `SnapshotStore.openSnapshot`: stream id u32, zero u32, estimated bytes u64, first chunk. */
 export function readOpenSnapshot(response: Uint8Array): OpenSnapshot {
   const header = response.slice(16);
   const { id, index, term } = readSnapshotHeader(header);

@@ -17,7 +17,7 @@ export type ReceiveProgress =
   | { readonly kind: 'complete'; readonly header: SnapshotHeader };
 
 /** Receives either an error or a value. It is called exactly once, in a later iteration of the event loop. */
-export type Callback<T> = (error: EraftError | null, value: T | null) => void;
+export type Callback<T> = (...result: [error: EraftError, value: null] | [error: null, value: T]) => void;
 
 /**
  * Reads and receives the snapshots of one replica, as streams of chunks. No snapshot is stored as a file. Operations
@@ -29,7 +29,7 @@ export interface SnapshotStreams {
   /**
    * Opens a snapshot for a backup, and passes the stream id to `done`.
    * @param source - The stream contains the state of shard `group` in the cross-shard snapshot `snapshotId`. Without
-   *   that id, it contains the applied state.
+   *   that id, it contains the applied state. `SnapshotStore.openStream` describes `content`.
    */
   openBackup(
     done: Callback<number>,
