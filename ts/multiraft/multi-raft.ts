@@ -42,9 +42,6 @@ import type { Scheduler } from './scheduler.js';
 import type { SnapshotManager } from './snapshot/manager.js';
 import { TickPacer } from './tick-pacer.js';
 
-export type { MultiRaftOptions, MultiRaftService } from './dependencies.js';
-export type { PeerInfo } from './peers/peer-table.js';
-
 /** Starts and stops the components of the multi-Raft layer, and connects them to the service. */
 export class MultiRaft implements TurnRequests, NodeCommands {
   readonly cluster: ClusterView;

@@ -59,9 +59,8 @@ export interface ReplicaView {
   readonly lacksSpaceToCatchUp: boolean;
   /** The revision of the last command in the log, committed or not. */
   readonly lastRevision: number;
+  /** The log time of the last record, and the one that a new record would get now. */
   readonly logTime: { readonly last: number; readonly now: number };
-  /** Adds `ms` to the log time of the next record. Only for a group without followers, which would reject it. */
-  skipLogTime(ms: number): void;
   /** True while batches wait to become log entries. */
   readonly hasProposals: boolean;
   /** The latest committed configuration. */
@@ -91,6 +90,8 @@ export interface ReplicaHandle extends ReplicaView {
   abandonBatches(): number;
   /** Makes the commands of the next entry receive revisions above `revision`, by skipping revisions if necessary. */
   raiseRevision(revision: number): void;
+  /** Adds `ms` to the log time of the next record. Only for a group without followers, which would reject it. */
+  skipLogTime(ms: number): void;
   /**
    * Lets commands accumulate instead of proposing them. The pause ends when the returned function is called (exactly
    * once), or when this replica loses or transfers leadership.
