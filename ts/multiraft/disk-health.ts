@@ -77,8 +77,9 @@ export class DiskHealthLog {
   }
 
   onRoom({ roomBytes, reserveBytes, diskFull }: StorageProgress): void {
-    if (diskFull || this.#hasRoom === roomBytes > 0) return;
-    this.#hasRoom = roomBytes > 0;
+    const hasRoom = roomBytes > 0;
+    if (diskFull || hasRoom === this.#hasRoom) return; // `onUnhealthy` reports a disk that is completely full
+    this.#hasRoom = hasRoom;
     const fields = { node: this.#nodeId, reserveBytes };
     if (this.#hasRoom) this.#logger.info('the disk has room for new data again', fields);
     else this.#logger.warn('the disk is full except for its reserve; delete keys, or enlarge the disk', fields);

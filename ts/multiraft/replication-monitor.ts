@@ -22,8 +22,8 @@ interface ReplicationMonitorOptions {
 /**
  * Determines whether the quorums of this node's groups can count on it. The result affects only health signals.
  *
- * A replica is behind if it has not stored what its leader had committed at the previous check. That measures the effect
- * instead of listing causes, and does not depend on the size or the rate of entries.
+ * A replica is behind if it has not stored what its leader had committed at the previous check. That measures the
+ * effect instead of listing causes, and does not depend on the size or the rate of entries.
  */
 export class ReplicationMonitor {
   readonly #options: ReplicationMonitorOptions;
@@ -77,10 +77,15 @@ export class ReplicationMonitor {
     const replica = this.#options.find(group);
     if (replica === undefined) return false;
     const target = this.#targets.get(replica);
-    this.#targets.delete(replica);
-    if (replica.leader === 0 || replica.isInstallingSnapshot) return false;
-    this.#targets.set(replica, replica.commitIndex);
-    if (!this.#options.quiescence.activeReplicas.has(replica)) return true;
+    if (replica.leader === 0 || replica.isInstallingSnapshot) {
+      this.#targets.delete(replica);
+      return false;
+    }
+    // A replica quiesces only when it has its leader's whole log.
+    if (!this.#options.quiescence.activeReplicas.has(replica)) {
+      this.#targets.set(replica, replica.commitIndex);
+      return true;
+    }
     const { leaderCommit, durableIndex } = replica.status();
     this.#targets.set(replica, leaderCommit);
     return Math.min(replica.commitIndex, durableIndex) >= (target ?? leaderCommit);

@@ -1,6 +1,6 @@
 // Turns requested membership changes into configurations for the leader to propose. `place` and `drop` move the
-// replicas of a shard. All other changes apply to the meta group. The `apply…` functions only compute a configuration,
-// and change nothing.
+// replicas of a shard, `verdict` and `rebuild` apply to any group, and all other changes to the meta group. The
+// `apply…` functions only compute a configuration, and change nothing.
 //
 // A member's `directoryId` is null for a node that has never run, and for all members of a shard.
 
@@ -147,7 +147,8 @@ function checkTolerance(
     faultToleranceOf(
       membersWithRole(of, ROLE.voter).map((id) => ({ ...view.labelsOf(id), isUp: view.isConnected(id) })),
     );
-  const [voters, after] = [membersWithRole(next, ROLE.voter), toleranceOf(next)];
+  const voters = membersWithRole(next, ROLE.voter);
+  const after = toleranceOf(next);
   const loss = describeToleranceLoss(toleranceOf(conf), after);
   if (loss === undefined || (force === true && after.nodes >= 0)) return next;
   const down = voters.filter((id) => !view.isConnected(id));
@@ -264,8 +265,9 @@ function isSatisfied(conf: GroupConf, change: RequestedChange, view: MemberView)
 function tryChange(conf: GroupConf, { change, done }: PendingChange, view: MemberView): GroupConf | null {
   try {
     const wanted = applyChange(conf, change, view);
-    if (wanted !== null) assertKeepsGoodData(wanted);
-    if (wanted !== null) assertKeepsIntactReplica(conf, wanted, view);
+    if (wanted === null) return null;
+    assertKeepsGoodData(wanted);
+    assertKeepsIntactReplica(conf, wanted, view);
     if (wanted === conf) done(conf);
     return wanted;
   } catch (error) {
@@ -529,7 +531,8 @@ function checkReplaceArguments(
   const isReplacementNewer = replacementId > id;
   const removeAdvice = `To remove node ${id}, run: eraft node remove ${id}`;
   const advice = `If you meant to remove node ${replacementId}, name it first: eraft node replace ${replacementId} ${id}. ${removeAdvice}`;
-  if (isLearner(replacementId) && isReplacementNewer) return undefined; // fine even if disconnected: it may have just joined
+  // A newer learner is plausible even if it is disconnected, because it may have just joined.
+  if (isLearner(replacementId) && isReplacementNewer) return undefined;
   if (!view.isConnected(replacementId)) return `${id} is running and node ${replacementId} is not. ${advice}`;
   if (isLearner(id))
     return isReplacementNewer ? undefined : `${id} is a learner that joined after node ${replacementId}. ${advice}`;

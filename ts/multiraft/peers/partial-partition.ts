@@ -164,10 +164,8 @@ export class PartitionDetector {
     const betterVoters = replica.latestConf.voters.filter(
       (replicaId) => countOf(replicaId) < ownCount && !isUnhealthy(replica.healthOf(replicaId)),
     );
+    betterVoters.sort((a, b) => countOf(a) - countOf(b));
     // `some` stops at the first voter to which a transfer can start.
-    if (
-      betterVoters.sort((a, b) => countOf(a) - countOf(b)).some((transferee) => replica.transferLeadership(transferee))
-    )
-      replica.schedule();
+    if (betterVoters.some((transferee) => replica.transferLeadership(transferee))) replica.schedule();
   }
 }

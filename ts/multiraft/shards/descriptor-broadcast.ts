@@ -78,9 +78,9 @@ export class DescriptorBroadcast {
   }
 
   /**
-   * Broadcasts the changed descriptors of the replicas that were processed in this event-loop iteration. A follower
-   * broadcasts its descriptor just once, when it starts, in case no other node knows the group. Returns whether the
-   * local shard map has changed.
+   * Broadcasts the changed descriptors of the replicas that were processed in this turn. A follower broadcasts its
+   * descriptor just once, when it starts, in case no other node knows the group. Returns whether the local shard map
+   * has changed.
    */
   broadcastChanges(processedReplicas: Iterable<Replica>): boolean {
     const { version } = this.#options.shardMap;
@@ -160,12 +160,19 @@ export class DescriptorBroadcast {
     const range = this.#options.stateMachine.keyRange(groupId);
     if (range === null) return null;
     const { verdict } = conf;
-    const [start, end] = [toLatin1(range.start), toLatin1(range.end)];
     return {
-      ...{ group: groupId, start, end, system: range.system },
-      ...{ ...nodesOfConf(confStateOf(conf)), confIndex },
-      ...{ leader: term === 0 ? undefined : this.#options.nodeId, term, hasSteppedDown: false },
-      ...{ bytes: range.bytes, index: appliedIndex, origin: conf.origin },
+      group: groupId,
+      start: toLatin1(range.start),
+      end: toLatin1(range.end),
+      system: range.system,
+      ...nodesOfConf(confStateOf(conf)),
+      confIndex,
+      leader: term === 0 ? undefined : this.#options.nodeId,
+      term,
+      hasSteppedDown: false,
+      bytes: range.bytes,
+      index: appliedIndex,
+      origin: conf.origin,
       ...(verdict && { verdict: { ...verdict, diverged: verdict.diverged.map(nodeOf) } }),
     };
   }

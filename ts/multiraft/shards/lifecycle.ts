@@ -1,4 +1,4 @@
-import { toLatin1 } from '../../base/bytes.js';
+import { fromLatin1, toLatin1 } from '../../base/bytes.js';
 import type { Build } from '../../base/feature-level.js';
 import { invariant } from '../../base/invariant.js';
 import { contains } from '../../base/key-range.js';
@@ -42,7 +42,7 @@ interface TrackedReplica {
   readonly members: ShardMembers;
   /**
    * The shard's start key if the replica was created on a peer's request, and so has no stored key range at first.
-   * Empty otherwise.
+   * `NO_KEY` otherwise.
    */
   readonly start: Uint8Array;
   /** When the peers were last asked whether this replica is still a member. */
@@ -53,6 +53,7 @@ interface TrackedReplica {
 
 /** How often a replica without a leader asks whether it is still a member. */
 const MEMBERSHIP_CHECK_INTERVAL_MS = 1_000;
+/** Stands for an unknown start key. It is compared by identity, because the first shard's start key is empty too. */
 const NO_KEY = new Uint8Array(0);
 
 /**
@@ -396,7 +397,7 @@ export class ReplicaLifecycle {
       return;
     }
     const { stateMachine, log } = this.#options.storage;
-    const startKey = Buffer.from(start, 'latin1');
+    const startKey = fromLatin1(start);
     const groupConf = decodeGroupConf(Buffer.from(conf, 'base64'));
     if (replicaOnNode(groupConf, this.#options.nodeId) !== replicaId) return;
     if (this.#isSplitPending(group, startKey)) return;
@@ -450,7 +451,7 @@ export class ReplicaLifecycle {
 
   #stopAndRetain({ localReplica, members }: TrackedReplica): void {
     const { groupId: group } = localReplica;
-    if (localReplica.damage.state.kind === 'conflict') return;
+    if (localReplica.damage.hasConflict) return; // it may have the only copy of acknowledged writes
     this.#options.logger.info('removing a shard replica', { node: this.#options.nodeId, group });
     this.#stopReplica(localReplica);
     this.#retain(group, members.id, members.conf);

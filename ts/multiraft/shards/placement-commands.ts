@@ -1,4 +1,4 @@
-import { toLatin1 } from '../../base/bytes.js';
+import { fromLatin1, toLatin1 } from '../../base/bytes.js';
 import type { ShardMapView } from '../../placement/shard-map-cache.js';
 import type { ControlMessage } from '../../proto/control-messages.js';
 import { META_GROUP } from '../../proto/frame.js';
@@ -29,13 +29,11 @@ export class PlacementCommandHandler {
 
   /** Returns false if the command was based on outdated information about the shard, such as its leader. */
   handle(command: ControlMessage): boolean {
-    const { find, shardMap } = this.#options;
-    const replica = find(command.group);
+    const replica = this.#options.find(command.group);
     if (replica?.role !== 'leader') return false;
     let isUpToDate = true;
-    if (command.type === 'split') isUpToDate = !shardMap.find(command.id) && this.#hasExpectedEnd(command);
-    if (command.type === 'split' && isUpToDate)
-      replica.split(Buffer.from(command.key, 'latin1'), command.id, command.origin, command.firstSplitKey);
+    if (command.type === 'split') isUpToDate = this.#split(replica, command);
+    // A follower that is recovering from a snapshot would start over under another leader.
     else if (command.type === 'transferLeadership' && !replica.hasRecoveringFollower)
       replica.transferLeadership(replicaOnNode(replica.conf, command.node));
     else if (command.type === 'place') isUpToDate = this.#moveReplicas(replica, command);
@@ -43,6 +41,13 @@ export class PlacementCommandHandler {
     // Have the event loop process the replica, so that the command takes effect.
     replica.schedule();
     return isUpToDate;
+  }
+
+  /** Returns false if the child exists already, or if the shard has split since the command was planned. */
+  #split(replica: Replica, command: ControlMessage & { type: 'split' }): boolean {
+    if (this.#options.shardMap.find(command.id) !== undefined || !this.#hasExpectedEnd(command)) return false;
+    replica.split(fromLatin1(command.key), command.id, command.origin, command.firstSplitKey);
+    return true;
   }
 
   /**
@@ -76,7 +81,9 @@ export class PlacementCommandHandler {
   #requestLatest({ changes }: Replica, change: PlacementChange, key: string, isCurrent = () => true): void {
     this.#latestRequests.set(key, change);
     const isLatest = (): boolean => this.#latestRequests.get(key) === change;
-    const forget = (): void => void (isLatest() && this.#latestRequests.delete(key));
+    const forget = (): void => {
+      if (isLatest()) this.#latestRequests.delete(key);
+    };
     const isWanted = (): boolean => {
       if (!isCurrent()) forget();
       return isLatest();

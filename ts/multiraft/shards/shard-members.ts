@@ -3,10 +3,9 @@ import type { ShardDescriptor } from '../../proto/control-messages.js';
 import type { GroupConf } from '../../proto/group-conf.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { ConfState, ReplicaId } from '../../raft/messages.js';
+import { NO_BYTES } from '../log/staging.js';
 import type { GroupMembers } from '../membership/group-members.js';
 import type { KnownMembers } from '../membership/recovery-quorum.js';
-
-const NO_BYTES = new Uint8Array(0);
 
 /**
  * The members of a shard's Raft group, as plain replica ids. Node identities, addresses and data loss are tracked once
