@@ -1,5 +1,5 @@
 // Builds the components of the multi-Raft layer from the bottom up, so that each one receives only components that are
-// complete. A component's options type names the members of these objects that it uses.
+// complete. One that is built later is reached through a callback. A component's options type names what it uses.
 import { ShardMapCache } from '../placement/shard-map-cache.js';
 import { nodeOf } from '../proto/replica-ids.js';
 import { CoalescingTimer } from './coalescing-timer.js';
@@ -142,7 +142,7 @@ function createSharedComponents(options: ComponentOptions) {
   };
 }
 
-/** @param admission - A function, because `Admission` itself creates the first replica. */
+/** `admission` and `links` are functions, because the meta replica is created before these components exist. */
 function replicaFactory(
   shared: ReturnType<typeof createSharedComponents> & ConfirmationsOptions,
   admission: () => Admission,
@@ -173,7 +173,7 @@ function replicaFactory(
     confirmations: shared,
     roomBytesOf,
     compactionBacklogOf: (node) => links().compactionBacklogOf(node),
-    // System keys take little space, and include the revocations.
+    // A group with only system keys never falls behind: they take little space, and include revoked credentials.
     shouldFallBehind: (groupId, raft, isFallingBehind) =>
       shared.shardMap.find(groupId)?.system !== true && shouldFallBehind(raft, links(), isFallingBehind),
   };

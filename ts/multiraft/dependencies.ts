@@ -50,7 +50,7 @@ export interface MultiRaftService {
   onForward(from: number, kind: number, head: Uint8Array, tail: Uint8Array): void;
   /**
    * Called when a node asks to join the cluster. `frame` is its encoded request, in the client protocol. The service
-   * responds through `request`.
+   * responds through `connection`.
    */
   onJoinRequest(frame: Uint8Array, connection: JoinConnection): void;
   /** Called on the meta group's leader with the load of a node, which may be this one. */

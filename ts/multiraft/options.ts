@@ -31,7 +31,7 @@ function defaultLimits(shares: MemoryShares) {
      */
     minLogBytes: 512 * MiB,
     maxLogBytes: 8 * GiB,
-    /** The recent log that is kept for lagging members when the limit forces a compaction. At most half of the limit. */
+    /** The recent log that is kept for lagging members when the limit forces a compaction. At most half the limit. */
     trailingLogBytes: 64 * MiB,
     /**
      * The rate at which a lagging follower is sent old entries, on top of the rate at which the log grows, so that

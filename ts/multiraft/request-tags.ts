@@ -81,6 +81,7 @@ export class StorageResponses {
     if (this.#buffer.length > RETAINED_BYTES_MAX) this.#buffer = new Uint8Array(INITIAL_BUFFER_BYTES);
   }
 
+  /** Calls the handlers of the first `written` bytes of responses. `RESPONSE_HEADER_BYTES` describes their layout. */
   #dispatch(written: number): void {
     const buffer = this.#buffer;
     const view = new DataView(buffer.buffer);

@@ -7,8 +7,8 @@ import type { LeaseStore } from '../../storage/index.js';
 
 /**
  * The part of the duration that a holder uses. The rest allows for a clock that runs slower than a leader's. A time
- * daemon corrects a clock by changing its rate: chrony by up to 1/12, and Linux allows about 1/10. With one clock slowed
- * and another sped up, the ratio is 11/13 or 9/11.
+ * daemon corrects a clock by changing its rate: chrony by up to 1/12, and Linux allows about 1/10. With one clock
+ * slowed and another sped up, the ratio is 11/13 or 9/11.
  */
 const USABLE_FRACTION = 0.8;
 /** A lease that is in use is renewed this often per duration, so that it survives the loss of one renewal. */

@@ -58,6 +58,7 @@ export class ReadLeases {
     this.holder = new LeaseHolder({ ...options, expectedDurationMs, send: this.#send });
   }
 
+  /** Nothing may commit until this term's grantor exists, because it accounts for the leases of earlier leaders. */
   commitLimit(quorumIndex: number): number {
     return this.#grantor?.term === this.#options.raft.term ? this.#grantor.commitLimit(quorumIndex) : 0;
   }
@@ -101,6 +102,7 @@ export class ReadLeases {
     else this.#options.send(nodeOf(to), message);
   };
 
+  /** Falls back on the cluster's setting, so that a request wakes a quiescent leader which has not copied it yet. */
   #expectedDurationMs(): number {
     const { raft, confEntries, clusterLeaseMs, isParticipating } = this.#options;
     const durationMs = this.#configuredMs(raft.id) || (clusterLeaseMs() ?? 0);

@@ -16,7 +16,7 @@ const BUFFER_BYTES = 16 * 1024;
 /** The maximum total size of the buffers that the pool keeps for reuse. */
 const POOL_BYTES_MAX = 16 * 1024 * 1024;
 
-/** Reusable buffers for `Slab` (below). A slab returns its buffer when it is cleared, so an idle replica holds none. */
+/** Reusable buffers for `Slab`. A slab returns its buffer when it is cleared, so an idle replica holds none. */
 export class BufferPool {
   readonly #free = new FreeList<Uint8Array>(POOL_BYTES_MAX, (buffer) => buffer.length);
 
@@ -31,7 +31,10 @@ export class BufferPool {
   }
 }
 
-/** An append-only buffer for the records of one turn. Offsets and views stay valid when it grows. */
+/**
+ * An append-only buffer for the records of one turn. When it grows, offsets stay valid, but earlier views of `bytes`
+ * stay valid only for reading: a write through them would not reach the new buffer.
+ */
 export class Slab {
   bytes: Uint8Array = NO_BYTES;
   used = 0;
@@ -48,6 +51,7 @@ export class Slab {
     if (end > this.bytes.length) {
       const bigger = this.#pool.acquire(Math.max(2 * this.bytes.length, end));
       if (offset > 0) bigger.set(this.bytes.subarray(0, offset));
+      // The old buffer is not released to the pool, because earlier views may still read it.
       this.bytes = bigger;
     }
     this.used = end; // set last, because `acquire` can run out of memory

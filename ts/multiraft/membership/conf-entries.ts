@@ -36,7 +36,8 @@ export interface ConfEntriesOptions {
   /** Returns the cluster's `GroupConf.readLeaseMs`, which a shard's leader copies. */
   readonly clusterLeaseMs: () => number | undefined;
   /**
-   * Called when a configuration commits. `corrected` lists the members for which this node had recorded a different id.
+   * Called when a configuration commits. `corrected` lists the members for which this node had recorded a different
+   * directory id.
    */
   readonly onConfCommitted: (corrected: readonly ReplicaId[]) => void;
 }

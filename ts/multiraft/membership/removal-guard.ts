@@ -15,6 +15,7 @@ interface RemovalGuardOptions {
   readonly isUsableSource: (member: ReplicaId) => boolean;
 }
 
+/** The wait for the confirmations that one configuration entry needs. */
 interface Step {
   readonly confirmations: Confirmations;
   /** The leader's commit index when the step began. */

@@ -51,7 +51,7 @@ export class ControlMessageSender {
   flush(): boolean {
     if (this.#queued.size === 0) return false;
     for (const [node, messages] of this.#queued) {
-      for (const frame of encodeControlMessages(messages)) this.#network.send(node, frame, /* payload */ []);
+      for (const frame of encodeControlMessages(messages)) this.#network.send(node, frame, /* tail */ []);
     }
     this.#queued.clear();
     return true;

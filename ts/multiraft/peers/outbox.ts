@@ -30,6 +30,7 @@ export interface AppendSource {
   mayStillSend(append: Append, epoch: number): boolean;
   /** Returns whether the follower has already acknowledged all entries of the append. */
   isAcknowledged(append: Append): boolean;
+  /** See `RaftNode.epoch`. */
   readonly epoch: number;
   /** Returns the records in this range if they were just written, which saves a native call. The bytes are borrowed. */
   submittedRecords(firstIndex: number, lastIndex: number): Uint8Array | undefined;
@@ -153,6 +154,7 @@ export class Outbox {
     const sent = this.#network.send(node, encodeRaftFrame(queue.messages), joinAdjacent(queue.tail), onWritten);
     if (!sent) {
       onWritten?.();
+      // The map removes duplicates, so that each replica is told once.
       for (const [source, to] of new Map(queue.sources)) source.onSendFailed(to);
     }
     queue.pooled = [];

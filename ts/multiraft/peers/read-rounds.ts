@@ -10,7 +10,7 @@ import type { RaftNode } from '../../raft/raft-node.js';
 import type { ReadIndexResult } from '../../raft/read-only.js';
 import type { Network } from '../../transport/network.js';
 
-/** A round that went only to a quorum goes to the other voters after this many round trips, and at least this long. */
+/** A round that went only to a quorum goes to the other voters after the longer of these two waits. */
 const WAIT_ROUND_TRIPS = 4;
 const WAIT_MS_MIN = 2;
 /** The weight of a new sample in the estimate of the round-trip time, as in TCP (RFC 6298). */

@@ -62,9 +62,9 @@ export class SplitTracker {
 
 /**
  * Returns the first configuration of a split child. Its members have the same ids and roles as in `conf`, the parent's
- * configuration. Node details (data directory ids and addresses) and the thresholds for automatic splits are cleared,
- * because only the meta group stores them. The verdict and the stored rebuilds are kept, because each replica of the
- * child starts with the data of the parent's replica.
+ * configuration. Node details (data directory ids and addresses) and the settings for backups, splits and cost budgets
+ * are cleared, because only the meta group stores them. The verdict and the stored rebuilds are kept, because each
+ * replica of the child starts with the data of the parent's replica.
  *
  * @param origin - Records which shard was split, and why.
  */
