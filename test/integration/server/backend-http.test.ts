@@ -208,6 +208,41 @@ for (const backendKind of HTTP_BACKENDS) {
       });
     });
 
+    test('a stream has drained only when the client has read all that the sockets cannot buffer', async () => {
+      const chunk = Buffer.alloc(128 * 1024 * 1024, 'abcdefg');
+      let receivedBytes = 0;
+      let unreadBytesWhenDrained = Infinity;
+      const stream = async (response: BackendResponse): Promise<void> => {
+        response.start(200, {});
+        response.write(chunk);
+        await response.drained();
+        unreadBytesWhenDrained = chunk.length - receivedBytes;
+        response.end();
+      };
+      await withBackend({ onRequest: (_, response) => void stream(response) }, async ({ port }) => {
+        const [response] = await once(httpRequest({ host: '127.0.0.1', port, agent: false }).end(), 'response');
+        for await (const part of response) {
+          assert.ok(chunk.subarray(receivedBytes, receivedBytes + part.length).equals(part));
+          receivedBytes += part.length;
+        }
+        assert.equal(receivedBytes, chunk.length);
+        assert.ok(unreadBytesWhenDrained < chunk.length / 2, `${unreadBytesWhenDrained} bytes were unread`);
+      });
+    });
+
+    test('a stream that ends before it has drained arrives complete', async () => {
+      const chunk = Buffer.alloc(16 * 1024 * 1024, 'abcdefg');
+      const onRequest = (_: BackendRequest, response: BackendResponse): void => {
+        response.start(200, {});
+        response.write(chunk);
+        response.write('last');
+        response.end();
+      };
+      await withBackend({ onRequest }, async ({ port }) => {
+        assert.ok((await http(port, '/')).body.equals(Buffer.concat([chunk, Buffer.from('last')])));
+      });
+    });
+
     test('a response that is destroyed midway causes an error at the client', async () => {
       const onRequest = (_: BackendRequest, response: BackendResponse): void => {
         response.start(200, {});

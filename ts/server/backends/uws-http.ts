@@ -107,6 +107,8 @@ export class UwsBackendResponse implements BackendResponse {
   /** True once the native response has ended or was aborted. It must not be called after that. */
   #isNativeReleased = false;
   #isFirstWrite = true;
+  /** The chunks of a stream that have not been passed to the library yet. */
+  readonly #unsent: Uint8Array[] = [];
   /** Fails the reading of the request body. It is separate from `onAborted`, which belongs to the handler. */
   #abortBodyRead: (() => void) | undefined;
   /** Defined while `deferSend` is in effect. */
@@ -131,6 +133,10 @@ export class UwsBackendResponse implements BackendResponse {
 
   get isFinished(): boolean {
     return this.#isNativeReleased;
+  }
+
+  get #isWaitingForClient(): boolean {
+    return this.#retryTimer !== undefined;
   }
 
   get #isUnwritable(): boolean {
@@ -225,7 +231,7 @@ export class UwsBackendResponse implements BackendResponse {
       this.#lastProgressAt = now();
       // Wait until this callback has returned. If the handler wrote more data inside it, uWebSockets.js might never
       // call it again.
-      setImmediate(() => this.#notifyDrained());
+      setImmediate(() => this.#continueStream());
       return true;
     });
     this.#native.cork(() => this.#writeHead(status, headers));
@@ -233,33 +239,52 @@ export class UwsBackendResponse implements BackendResponse {
 
   write(chunk: string | Uint8Array): boolean {
     if (this.#isUnwritable) return true;
-    let canWriteMore = true;
-    const bytes = typeof chunk === 'string' ? Buffer.from(chunk) : chunk;
-    for (let start = 0; start < bytes.length; start += SINGLE_WRITE_BYTES_MAX) {
+    if (chunk.length > 0) this.#unsent.push(typeof chunk === 'string' ? Buffer.from(chunk) : chunk);
+    this.#writeUnsent();
+    return !this.#isWaitingForClient;
+  }
+
+  /**
+   * Passes chunks to the library until it has to buffer one. Only another write shows whether that buffer has drained,
+   * and resets the library's timeout. Such a write has one byte, so that a slow client cannot make the buffer grow.
+   */
+  #writeUnsent(): void {
+    for (let chunk = this.#unsent.shift(); chunk !== undefined; chunk = this.#unsent.shift()) {
+      const piece = chunk.subarray(0, this.#isWaitingForClient ? 1 : SINGLE_WRITE_BYTES_MAX);
+      if (piece.length < chunk.length) this.#unsent.unshift(chunk.subarray(piece.length));
+      let isAccepted = false;
       this.#native.cork(() => {
-        canWriteMore = this.#native.write(bytes.subarray(start, start + SINGLE_WRITE_BYTES_MAX));
+        isAccepted = this.#native.write(piece);
       });
-      // The first piece fits in the cork buffer, so it is held back only if the client has not read an earlier
-      // response. Such a client could otherwise make the library buffer one stream after another.
-      if (this.#isFirstWrite && !canWriteMore) {
-        this.destroy();
-        return true;
+      if (!isAccepted) {
+        // The first piece fits in the cork buffer, so it is held back only if the client has not read an earlier
+        // response. Such a client could otherwise make the library buffer one stream after another.
+        if (this.#isFirstWrite) this.destroy();
+        else this.#startRetryTimer(() => this.#continueStream());
+        return;
       }
       this.#isFirstWrite = false;
-    }
-    // While the buffer is full, resolve `drained()` periodically anyway, so that the handler writes again. Only a write
-    // resets the 10 s timeout of uWebSockets.js, and its result shows whether the buffer has really drained.
-    if (!canWriteMore) this.#startRetryTimer(() => this.#notifyDrained());
-    else {
       this.#lastProgressAt = now();
       this.#stopRetryTimer();
     }
-    return canWriteMore;
+  }
+
+  #continueStream(): void {
+    this.#writeUnsent();
+    if (this.#isNativeReleased || this.#unsent.length > 0) return;
+    if (!this.#isHandlerDone) {
+      this.#notifyDrained();
+      return;
+    }
+    this.#native.cork(() => {
+      if (this.#isHeadRequest) this.#native.endWithoutBody();
+      else this.#native.end();
+    });
+    this.#finish();
   }
 
   drained(): Promise<void> {
-    // Without a retry timer, no write is waiting for the client.
-    if (this.#isUnwritable || this.#retryTimer === undefined) return Promise.resolve();
+    if (this.#isUnwritable || !this.#isWaitingForClient) return Promise.resolve();
     return new Promise((resolve) => {
       this.#resolveDrained = resolve;
     });
@@ -268,11 +293,7 @@ export class UwsBackendResponse implements BackendResponse {
   end(): void {
     if (this.#isUnwritable) return;
     this.#isHandlerDone = true;
-    this.#native.cork(() => {
-      if (this.#isHeadRequest) this.#native.endWithoutBody();
-      else this.#native.end();
-    });
-    this.#finish();
+    this.#continueStream();
   }
 
   finished(): Promise<void> {
@@ -324,6 +345,7 @@ export class UwsBackendResponse implements BackendResponse {
 
   #finish(): void {
     this.#isNativeReleased = true;
+    this.#unsent.length = 0;
     this.#stopRetryTimer();
     this.#notifyDrained();
     this.#resolveFinished?.();
