@@ -23,6 +23,11 @@ const AUDITED_PARAMETERS = [
   'name',
   'ttlMs',
   'retireMs',
+  'from',
+  'unrestricted',
+  'restricted',
+  'fullEveryMs',
+  'retentionMs',
 ];
 /**
  * Matches the id of a node, shard or access token. An `id` parameter of any other form is not logged, because users may
