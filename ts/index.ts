@@ -21,7 +21,6 @@ export type { SurvivingShard } from './embed/surviving-shards.js';
 export type { Survivor, SurvivorPeer } from './embed/survivor.js';
 export type { Tuning } from './embed/tuning.js';
 export type { HistogramSnapshot, MetricsSnapshot, PeerMetrics } from './kv/status/metrics.js';
-export type { CostBudgets } from './proto/cost-budgets.js';
 export type { StopSafety } from './proto/replication.js';
 export type { ConsistencyStatus, DamageStatus, Mismatch, ReplicaFault, ShardStatus } from './proto/status.js';
 export type { FollowerLag, ShardUsage, Vitals } from './proto/vitals.js';

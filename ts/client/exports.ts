@@ -11,6 +11,7 @@ export {
 } from '../base/errors.js';
 export type { Compaction } from '../proto/compaction.js';
 export type { BackupOptions, BackupStatus } from '../proto/continuous-backup.js';
+export type { CostBudgets } from '../proto/cost-budgets.js';
 export type { ReplicationFault } from '../proto/replication.js';
 export type { BlockedSplit, ExceededLimit } from '../proto/splitting.js';
 export type { TlsStatus } from '../tls/status.js';
