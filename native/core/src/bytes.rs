@@ -1,5 +1,5 @@
-//! Little-endian numbers at fixed offsets, and lists with length prefixes. The functions for
-//! numbers panic if `bytes` is too short.
+//! Little-endian numbers at fixed offsets, and lists with length prefixes. The functions that take
+//! an offset panic if `bytes` is too short.
 
 #[inline]
 pub fn u32_at(bytes: &[u8], offset: usize) -> u32 {
@@ -31,6 +31,19 @@ pub fn is_zero(bytes: &[u8]) -> bool {
 #[inline]
 pub fn nonzero<T: Default + PartialEq>(value: T) -> Option<T> {
     (value != T::default()).then_some(value)
+}
+
+/// Splits a little-endian u32 off the front of `bytes`.
+pub(crate) fn split_u32(bytes: &[u8]) -> Option<(u32, &[u8])> {
+    let (number, rest) = bytes.split_first_chunk()?;
+    Some((u32::from_le_bytes(*number), rest))
+}
+
+/// Splits a little-endian u64 off the front of `bytes`.
+#[inline]
+pub(crate) fn split_u64(bytes: &[u8]) -> Option<(u64, &[u8])> {
+    let (number, rest) = bytes.split_first_chunk()?;
+    Some((u64::from_le_bytes(*number), rest))
 }
 
 /// Iterates over an encoded list, in which each item has a u32 length prefix. Stops at a truncated

@@ -1,7 +1,8 @@
 //! The cluster's event log. `ts/kv/events` defines the events; the store treats them as bytes.
 //!
-//! Like the user accounts (`meta_rows.rs`), the log is stored with group 1's internal rows. Each kind
-//! of event has its own *ring* of rows, so that frequent events cannot evict those of other kinds.
+//! Like the user accounts (`meta_rows.rs`), the log is stored with group 1's internal rows. Each
+//! kind of event has its own *ring* of rows, so that frequent events cannot evict those of other
+//! kinds.
 //!
 //! ```text
 //! suffix                     value
@@ -12,9 +13,10 @@
 
 use super::outcome::{Executed, Outcome};
 use super::staged_data::StagedData;
+use crate::bytes::split_u64;
 use crate::command::limits::EVENT_BATCH_ID_BYTES;
 use crate::store::StoreError;
-use crate::store::db::keys::{EVENTS_KEY, split_u64};
+use crate::store::db::keys::EVENTS_KEY;
 
 const SENDERS_KEY: &[u8] = b"es";
 /// A batch id is the id of the sending process, followed by a sequence number that sorts bytewise.

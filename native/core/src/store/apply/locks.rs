@@ -23,9 +23,9 @@
 
 use super::outcome::{Executed, Outcome, Rejection};
 use super::staged_data::StagedData;
+use crate::bytes::split_u64;
 use crate::command::{LockRequestId, LockStep};
 use crate::store::StoreError;
-use crate::store::db::keys::split_u64;
 use crate::store::expiry::clock::Expiry;
 use crate::store::expiry::timer::Timer;
 use crate::store::watch::change_log::{ChangeCapture, ChangeKind};

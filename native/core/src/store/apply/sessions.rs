@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::hash::Hasher;
 
 use super::results::ResultBuilder;
-use crate::bytes::{nonzero, u32_at, u64_at};
+use crate::bytes::{nonzero, split_u32, split_u64, u32_at, u64_at};
 use crate::command::limits::REDIS_FRAME_BYTES_MAX;
 use crate::command::{BatchView, NewSession, SessionHeader};
 use crate::debug_invariant;
@@ -24,7 +24,7 @@ use crate::store::StoreError;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{
     PREFIX_BYTES, Prefix, SESSION_ROW_TAG, group_prefix, numbered_key, session_result_key,
-    split_u32, split_u64, tagged_row_range,
+    tagged_row_range,
 };
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::keyed_hash::KeyedHashMap;

@@ -7,8 +7,9 @@
 //! ```
 
 use super::overlay::Overlay;
+use crate::bytes::split_u64;
 use crate::store::AppliedPosition;
-use crate::store::db::keys::{KIND_GROUP, split_u64};
+use crate::store::db::keys::KIND_GROUP;
 
 const ROW_TAG: &[u8] = b"term";
 

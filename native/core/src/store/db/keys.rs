@@ -315,16 +315,3 @@ pub(in crate::store) fn is_change_log_key(key: &[u8]) -> bool {
 pub(in crate::store) fn change_log_page_range(group_keyspace: u32) -> RowRange {
     tagged_row_range(group_keyspace, CHANGE_LOG_PAGE_TAG)
 }
-
-/// Splits a little-endian u32 off the front of `bytes`.
-pub(in crate::store) fn split_u32(bytes: &[u8]) -> Option<(u32, &[u8])> {
-    let (number, rest) = bytes.split_first_chunk()?;
-    Some((u32::from_le_bytes(*number), rest))
-}
-
-/// Splits a little-endian u64 off the front of `bytes`.
-#[inline]
-pub(in crate::store) fn split_u64(bytes: &[u8]) -> Option<(u64, &[u8])> {
-    let (number, rest) = bytes.split_first_chunk()?;
-    Some((u64::from_le_bytes(*number), rest))
-}

@@ -3,7 +3,7 @@
 
 use eraft_redis::ValueType;
 
-use super::keys::split_u64;
+use crate::bytes::split_u64;
 use crate::store::StoreError;
 use crate::store::expiry::clock::{Expiry, ExpiryClock};
 

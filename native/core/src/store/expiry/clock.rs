@@ -17,10 +17,9 @@
 //!          other command (ts/multiraft/log/proposals.ts).
 //! Tested:  tests/store/downtime.rs; test/sim/scenarios/downtime.test.ts
 
-use crate::bytes::nonzero;
+use crate::bytes::{nonzero, split_u64};
 use crate::command::NUMBER_MAX;
 use crate::record::{KIND_NOOP, RecordView};
-use crate::store::db::keys::split_u64;
 
 /// The limit of each clock, such that it remains a safe JavaScript integer after an increment.
 const TIME_MAX: u64 = NUMBER_MAX as u64 - 1;

@@ -4,8 +4,8 @@
 //! | due time u64 LE | lock state … |
 //! ```
 
+use crate::bytes::split_u64;
 use crate::store::StoreError;
-use crate::store::db::keys::split_u64;
 
 /// The earliest due time of an empty set of timers. It is used only in memory.
 pub(in crate::store) const NEVER: u64 = u64::MAX;

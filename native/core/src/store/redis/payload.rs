@@ -4,7 +4,7 @@
 //! The ACL scopes are the readable and the writable key prefixes. The *preamble* is a list of the
 //! run id and the sources of the scripts that the shard should store.
 
-pub(super) use crate::bytes::list_items;
+use crate::bytes::list_items;
 use crate::command::RedisRequest;
 
 /// The id of a run of requests (see `halted_runs.rs`).

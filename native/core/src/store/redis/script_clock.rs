@@ -2,9 +2,9 @@
 //! different nodes can have the same arrival time. So each shard stores its last reading, in the
 //! row "time" as a u64, and makes the next one greater. All times are Unix times in microseconds.
 
+use crate::bytes::split_u64;
 use crate::store::StoreError;
 use crate::store::apply::staged_data::StagedData;
-use crate::store::db::keys::split_u64;
 
 const ROW_KEY: &[u8] = b"time";
 /// A reading is congruent to the group's id modulo this step, which keeps those of this many shards

@@ -22,11 +22,10 @@ use std::rc::Rc;
 use eraft_redis::{BUDGET_EXCEEDED, SCRIPT_BYTES_MAX, ScriptDigest, StoredScript};
 
 use super::payload::{called_script, redis_commands, script_sources};
-use crate::bytes::u32_at;
+use crate::bytes::{split_u32, u32_at};
 use crate::command::RedisRequest;
 use crate::store::StoreError;
 use crate::store::apply::staged_data::StagedData;
-use crate::store::db::keys::split_u32;
 
 const DIRECTORY_KEY: &[u8] = b"sd";
 const SOURCE_TAG: &[u8] = b"ss";

@@ -4,9 +4,9 @@
 use rocksdb::DB;
 
 use super::descriptor::RangeDescriptor;
-use crate::bytes::{nonzero, put_u64, u32_at, u64_at};
+use crate::bytes::{nonzero, put_u64, split_u64, u32_at, u64_at};
 use crate::store::db::database::read_group_rows;
-use crate::store::db::keys::{parse_state_key, parse_tombstone_key, split_u64, state_key};
+use crate::store::db::keys::{parse_state_key, parse_tombstone_key, state_key};
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::{AppliedPosition, KeyRange, RealTime, StoreError};
 

@@ -28,11 +28,12 @@ use std::sync::Arc;
 use super::payload::{
     Content, ITEMS_BYTES_MAX, LockId, TxnItem, WriteSetChunk, are_valid_items, decode_items,
 };
+use crate::bytes::{split_u32, split_u64};
 use crate::command::{Action, BatchView, BlockingLocks, Command, Condition};
 use crate::store::apply::outcome::{Outcome, Rejection};
 use crate::store::apply::results::{Recipient, ResultBuilder};
 use crate::store::db::database::Database;
-use crate::store::db::keys::{PREFIX_BYTES, group_prefix, split_u32, split_u64, tagged_row_range};
+use crate::store::db::keys::{PREFIX_BYTES, group_prefix, tagged_row_range};
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::shard::key_range::{ends_within, is_before_end};
 use crate::store::{KeyRange, StoreError};

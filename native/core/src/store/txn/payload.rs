@@ -24,9 +24,8 @@
 
 use eraft_redis::{PAGE_BYTES_MAX, ValueType};
 
-use crate::bytes::{u32_at, u64_at};
+use crate::bytes::{split_u32, split_u64, u32_at, u64_at};
 use crate::command::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::store::db::keys::{split_u32, split_u64};
 use crate::store::db::value::StoredValue;
 use crate::store::expiry::clock::Expiry;
 use crate::store::shard::key_range::{is_before_end, key_after, key_before};
