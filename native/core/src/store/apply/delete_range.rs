@@ -16,7 +16,7 @@ use super::outcome::{Executed, Outcome, Rejection};
 use super::overlay::Overlay;
 use super::staged_data::StagedData;
 use crate::command::RangeDeletion;
-use crate::store::db::keys::{PREFIX_BYTES, data_row_range_between};
+use crate::store::db::keys::{PREFIX_BYTES, data_row_range_between, successor};
 use crate::store::db::large_rows::{LARGE_ROW_BYTES_MIN, RowHead};
 use crate::store::db::rows::Rows;
 use crate::store::db::value::StoredValue;
@@ -108,7 +108,7 @@ impl RangeScanner<'_> {
         }
         // The scan left out the cached empty ranges, which may contain expired rows.
         let (scan_first, scan_end) = self.empty_ranges.trim(first, end);
-        let after_highest = [&a.max(b)[..], &[0]].concat();
+        let after_highest = successor(a.max(b));
         let first = scan_first.max(&a.min(b)[..]);
         let end = scan_end.min(&after_highest[..]);
         if first < end {
@@ -126,8 +126,7 @@ impl RangeScanner<'_> {
                 if deletion.from_end {
                     empty_ranges.add(last, end);
                 } else {
-                    // Appending a zero byte gives the smallest key after `last`.
-                    empty_ranges.add(first, &[&last[..], &[0]].concat());
+                    empty_ranges.add(first, &successor(last));
                 }
             }
             _ => empty_ranges.add(first, end),

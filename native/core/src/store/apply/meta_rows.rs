@@ -8,7 +8,7 @@
 
 use super::outcome::{Executed, Outcome};
 use super::staged_data::StagedData;
-use crate::store::db::keys::{BACKUP_RECORD_KEY, USERS_KEY, group_prefix};
+use crate::store::db::keys::{BACKUP_RECORD_KEY, USERS_KEY};
 
 /// A compare-and-set: replaces the row with `accounts` if it still has the expected revision.
 pub(in crate::store) fn replace_users(
@@ -18,9 +18,7 @@ pub(in crate::store) fn replace_users(
     revision: u64,
 ) -> Executed {
     data.budget.check()?;
-    let overlay_position = data.group_rows.find(USERS_KEY);
-    let prefix = group_prefix(data.group_keyspace);
-    let current = data.fetch(overlay_position, prefix, USERS_KEY)?;
+    let current = data.group_value(USERS_KEY)?;
     data.budget.charge(current.length(data.group_rows));
     let stored = current.stored(data.group_rows);
     if stored.map(|stored| stored.revision) != expected_revision {
@@ -37,9 +35,7 @@ pub(in crate::store) fn replace_backup_record(
     record: &[u8],
     expected_revision: Option<u64>,
 ) -> Executed {
-    let overlay_position = data.group_rows.find(BACKUP_RECORD_KEY);
-    let prefix = group_prefix(data.group_keyspace);
-    let current = data.fetch(overlay_position, prefix, BACKUP_RECORD_KEY)?;
+    let current = data.group_value(BACKUP_RECORD_KEY)?;
     let stored = current.stored(data.group_rows);
     if stored.map(|stored| stored.revision) == expected_revision {
         let revision = expected_revision.unwrap_or(0).saturating_add(1);

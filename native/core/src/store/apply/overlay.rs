@@ -19,11 +19,10 @@ use rustc_hash::FxHashMap;
 use crate::store::db::value::StoredValue;
 use crate::store::expiry::clock::{Expiry, ExpiryClock};
 use crate::store::keyed_hash::PROCESS_HASHER;
+use crate::store::watch::change_log::cause;
 
 /// Ends a chain of writes with the same key hash.
 const NO_WRITE: u32 = u32::MAX;
-/// The default `Write::cause`.
-const ORDINARY_WRITE: u8 = 0;
 /// The size of a write without its key and value, in memory and in a `WriteBatch`.
 const WRITE_OVERHEAD_BYTES: usize = 48;
 /// Limits on the capacity that `clear` retains for the next apply batch.
@@ -59,8 +58,7 @@ pub(in crate::store) struct Write {
     pub value: Value,
     pub value_type: ValueType,
     pub expiry: Expiry,
-    /// Why the key changed, as reported to watchers: `ORDINARY_WRITE`, or a code for expiry or for
-    /// a Redis command (see `change_log::cause`).
+    /// Why the key changed, as reported to watchers (see `change_log::cause`).
     pub cause: u8,
     /// True if only the TTL changed.
     pub is_ttl_only: bool,
@@ -205,7 +203,7 @@ impl Overlay {
             value,
             value_type: ValueType::String,
             expiry: Expiry::Never,
-            cause: ORDINARY_WRITE,
+            cause: cause::ORDINARY_WRITE,
             is_ttl_only: false,
             previous_with_hash: NO_WRITE,
         });

@@ -137,8 +137,14 @@ impl<'a> StagedData<'a> {
         Ok(current.row(self.group_rows).map(<[u8]>::to_vec))
     }
 
+    /// Looks up one of the group's own rows that holds a `StoredValue`.
+    pub fn group_value(&mut self, key: &[u8]) -> Result<CurrentValue<'a>, StoreError> {
+        let overlay_position = self.group_rows.find(key);
+        self.fetch(overlay_position, group_prefix(self.group_keyspace), key)
+    }
+
     /// Like `locate`, for a row that holds a `StoredValue`.
-    pub fn fetch(
+    fn fetch(
         &mut self,
         overlay_position: Option<usize>,
         prefix: Prefix,

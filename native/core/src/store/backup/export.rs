@@ -1,5 +1,5 @@
-//! Exports one group's part of an incremental backup. The pages of the change log are copied without
-//! being parsed, so the cost depends only on the bytes that were written.
+//! Exports one group's part of an incremental backup. The pages of the change log are copied
+//! without being parsed, so the cost depends only on the bytes that were written.
 
 use std::collections::VecDeque;
 
@@ -9,7 +9,7 @@ use crate::store::apply::idempotency::{
 };
 use crate::store::db::keys::{
     IDEMPOTENCY_TOTALS_KEY, KEYSPACE_ID_BYTES, KIND_GROUP, RowRange, USERS_KEY,
-    change_log_page_key, group_prefix,
+    change_log_page_key, group_prefix, successor,
 };
 use crate::store::db::value::StoredValue;
 use crate::store::watch::change_log::{ChangeLogHead, STORED_PAGE_BYTES, parse_page};
@@ -186,8 +186,4 @@ fn export_change_log(
         ));
     }
     Ok(Some(Source::ChangeLog { from, end }))
-}
-
-fn successor(key: &[u8]) -> Vec<u8> {
-    [key, &[0]].concat()
 }

@@ -3,11 +3,9 @@
 
 use crate::bytes::u64_at;
 use crate::command::limits::{REPLY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::store::db::keys::{
-    KIND_DATA, KIND_GROUP, KIND_PAGE, KIND_TIMER, USERS_KEY, split_page_key,
-};
+use crate::store::db::keys::{KIND_DATA, KIND_GROUP, KIND_PAGE, KIND_TIMER, USERS_KEY, is_valid_key, split_page_key};
 use crate::store::redis::page_buffer::PageEdit;
-use crate::store::shard::replace::{is_valid_key, is_valid_row};
+use crate::store::shard::replace::is_valid_row;
 use crate::store::watch::change_log::{CHANGE_HEADER_BYTES, Change, ChangeKind};
 
 /// The first byte of each key in an incremental backup. No row of the store has this kind.

@@ -76,6 +76,17 @@ const fn prefix(keyspace: u32, kind: u8) -> Prefix {
     [a, b, c, d, kind]
 }
 
+/// Returns true if a client's key has an allowed length.
+#[inline]
+pub(in crate::store) fn is_valid_key(key: &[u8]) -> bool {
+    (1..=KEY_BYTES_MAX).contains(&key.len())
+}
+
+/// Returns the smallest byte string that sorts after `key`.
+pub(in crate::store) fn successor(key: &[u8]) -> Vec<u8> {
+    [key, &[0]].concat()
+}
+
 /// Returns the prefix of all client keys in a keyspace.
 pub(in crate::store) const fn data_prefix(keyspace: u32) -> Prefix {
     prefix(keyspace, KIND_DATA)
@@ -176,9 +187,7 @@ pub(in crate::store) fn split_page_key(suffix: &[u8]) -> Option<(Vec<u8>, u64)> 
         }
         key.push(byte);
     }
-    (1..=KEY_BYTES_MAX)
-        .contains(&key.len())
-        .then_some((key, u64::from_be_bytes(*number)))
+    is_valid_key(&key).then_some((key, u64::from_be_bytes(*number)))
 }
 
 /// Returns the range of the pages of the collections in `[first, end)`.

@@ -7,7 +7,9 @@ use rocksdb::{DBPinnableSlice, ReadOptions, Snapshot};
 
 use crate::command::ReadRequest;
 use crate::store::db::database::{Database, snapshot_options};
-use crate::store::db::keys::{Prefix, RowRange, data_prefix, group_prefix, is_change_log_key};
+use crate::store::db::keys::{
+    Prefix, RowRange, data_prefix, group_prefix, is_change_log_key, successor,
+};
 use crate::store::db::rows::{PendingRows, Rows, uncached};
 use crate::store::shard::descriptor::RangeDescriptor;
 use crate::store::txn::pinned::add_pending_rows;
@@ -179,11 +181,6 @@ impl ReadSnapshot {
         self.inner.sequence_number
     }
 
-    /// Returns options for reads that must not access the disk.
-    fn cache_only_options(&self) -> &ReadOptions {
-        &self.inner.snapshot.cache_only_options
-    }
-
     /// Returns options for reads that may access the disk.
     pub(in crate::store) fn disk_options(&self) -> &ReadOptions {
         &self.inner.snapshot.disk_options
@@ -201,10 +198,8 @@ impl ReadSnapshot {
         &self,
         row_key: &[u8],
     ) -> Result<Option<Option<DBPinnableSlice<'_>>>, StoreError> {
-        match self
-            .database()
-            .get_state_row(row_key, self.cache_only_options())
-        {
+        let options = &self.inner.snapshot.cache_only_options;
+        match self.database().get_state_row(row_key, options) {
             Err(StoreError::Busy) => Ok(None),
             found => found.map(Some),
         }
@@ -238,8 +233,7 @@ impl ReadSnapshot {
         let mut rows = self.rows((from, end.clone()), uncached(), /* reverse */ false);
         while let Some((key, row)) = rows.next_row()? {
             if visit(key, row)? {
-                // Appending a zero byte gives the smallest key after `key`.
-                return Ok(Some(([key, &[0]].concat(), end)));
+                return Ok(Some((successor(key), end)));
             }
         }
         Ok(None)

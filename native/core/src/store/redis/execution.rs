@@ -24,8 +24,9 @@ use super::page_buffer::{PageSlot, SLOT_OVERHEAD_BYTES};
 use super::payload::{called_script, redis_commands};
 use super::script_clock::ScriptClock;
 use super::scripts::{CalledScripts, DiscountedScripts};
+use crate::store::db::keys::is_valid_key;
 use crate::bytes::{list_items, put_u32, u64_at};
-use crate::command::limits::{KEY_BYTES_MAX, REDIS_BYTES_MAX};
+use crate::command::limits::REDIS_BYTES_MAX;
 use crate::command::{Action, BlockingLocks, Command, Commands, RedisRequest};
 use crate::store::StoreError;
 use crate::store::apply::cost::RANGE_SCANS_MAX;
@@ -417,7 +418,7 @@ impl KeyAccess for RedisExecutor<'_, '_> {
 
     fn get(&mut self, key: &[u8]) -> RedisResult<Option<Entry>> {
         self.charge(KEY_COST)?;
-        if key.is_empty() || key.len() > KEY_BYTES_MAX {
+        if !is_valid_key(key) {
             return Ok(None);
         }
         self.readable.check(key)?;
@@ -441,7 +442,7 @@ impl KeyAccess for RedisExecutor<'_, '_> {
         let key_range = self.data.key_range;
         // Abort unless this shard has all keys with the prefix.
         if key_range.system || !key_range.covers(prefix, &end) {
-            let is_in_other_shard = (1..=KEY_BYTES_MAX).contains(&prefix.len())
+            let is_in_other_shard = is_valid_key(prefix)
                 && !key_range.contains_client_key(prefix);
             // If the prefix itself belongs to another shard, report it, so that the request is
             // retried there.

@@ -10,8 +10,6 @@
 //!          earlier, but keeps the key locked meanwhile, and locked keys are skipped.
 //! Tested:  test/sim/redis/collection-pages.test.ts
 
-use eraft_redis::ValueType;
-
 use crate::command::kind;
 use crate::store::apply::outcome::{Executed, Outcome};
 use crate::store::apply::staged_data::StagedData;
@@ -33,7 +31,7 @@ const KEY_COST: usize = 4 * 1024;
 const PAGE_COST: usize = 512;
 
 fn first_unreferenced_page(stored: Option<StoredValue<'_>>) -> u64 {
-    let header = stored.filter(|stored| stored.value_type != ValueType::String);
+    let header = stored.filter(StoredValue::is_collection);
     header.map_or(0, |header| eraft_redis::next_page(header.bytes))
 }
 

@@ -5,9 +5,8 @@ use std::ops::Range;
 use eraft_redis::{Entry, Event, KeyAccess, RedisError, RedisResult, ReplyWindow, ValueType};
 
 use super::execution::{AclScope, KEY_COST, PAGE_COST};
-use crate::command::limits::KEY_BYTES_MAX;
 use crate::store::StoreError;
-use crate::store::db::keys::{data_prefix, page_prefix, push_page_key};
+use crate::store::db::keys::{data_prefix, is_valid_key, page_prefix, push_page_key};
 use crate::store::db::row_cache::RowCache;
 use crate::store::db::value::StoredValue;
 use crate::store::read::read_snapshot::ReadSnapshot;
@@ -183,7 +182,7 @@ impl KeyAccess for SnapshotKeys<'_> {
     fn get(&mut self, key: &[u8]) -> RedisResult<Option<Entry>> {
         self.charge(KEY_COST)?;
         if let KeyScope::Shard(readable) = self.scope {
-            if key.is_empty() || key.len() > KEY_BYTES_MAX {
+            if !is_valid_key(key) {
                 return Ok(None);
             }
             readable.check(key)?;

@@ -10,7 +10,7 @@ use crate::store::apply::term_history::term_row_fields;
 use crate::store::db::keys::{
     BACKUP_RECORD_KEY, CHANGE_LOG_HEAD_BYTES, CHANGE_LOG_HEAD_TAG, CHANGE_LOG_PAGE_BYTES,
     CHANGE_LOG_PAGE_TAG, KIND_DATA, KIND_GROUP, KIND_PAGE, KIND_TIMER, SESSION_RESULT_TAG,
-    SESSION_ROW_TAG, USERS_KEY, split_page_key,
+    SESSION_ROW_TAG, USERS_KEY, is_valid_key, split_page_key,
 };
 use crate::store::db::keyspace::Keyspace;
 use crate::store::db::value::StoredValue;
@@ -73,10 +73,6 @@ pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
         }
         _ => false,
     }
-}
-
-pub(in crate::store) fn is_valid_key(key: &[u8]) -> bool {
-    (1..=limits::KEY_BYTES_MAX).contains(&key.len())
 }
 
 fn is_valid_value(row: &[u8]) -> bool {

@@ -24,6 +24,8 @@
 
 use eraft_redis::{PAGE_BYTES_MAX, ValueType};
 
+use crate::store::watch::change_log::cause;
+use crate::store::db::keys::is_valid_key;
 use crate::bytes::{split_u32, split_u64, u32_at, u64_at};
 use crate::command::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::store::db::value::StoredValue;
@@ -104,7 +106,7 @@ impl<'p> TxnItem<'p> {
         TxnItem {
             key,
             content,
-            cause: 0,
+            cause: cause::ORDINARY_WRITE,
         }
     }
 
@@ -183,7 +185,7 @@ impl<'p> TxnItem<'p> {
     }
 
     fn is_valid(&self) -> bool {
-        (1..=KEY_BYTES_MAX).contains(&self.key.len())
+        is_valid_key(self.key)
             && match self.content {
                 Content::Gap { end, .. } => {
                     end.len() <= KEY_BYTES_MAX && is_before_end(self.key, end)

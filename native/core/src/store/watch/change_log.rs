@@ -106,7 +106,7 @@ impl ChangeKind {
             3 => ChangeKind::Split { child_group: low },
             4 | LOCK_TOUCH => ChangeKind::Touch { revision: operand },
             5 => ChangeKind::LockAvailable {
-                holder_token: Some(operand).filter(|token| *token != 0),
+                holder_token: nonzero(operand),
             },
             6 => ChangeKind::Message { revision: operand },
             7 => ChangeKind::PageSplice {
@@ -129,9 +129,10 @@ impl ChangeKind {
     }
 }
 
-/// The values of `ChangeHeader.cause`, which says why a key changed. Zero is an ordinary write, and
-/// values above `EXPIRED` identify Redis commands.
+/// The values of `ChangeHeader.cause`, which says why a key changed. Values above `EXPIRED`
+/// identify Redis commands.
 pub(in crate::store) mod cause {
+    pub const ORDINARY_WRITE: u8 = 0;
     pub const EXPIRED: u8 = 1;
 }
 
@@ -155,7 +156,7 @@ impl<'c> Change<'c> {
     pub fn new(kind: ChangeKind, key: &'c [u8], value: &'c [u8]) -> Change<'c> {
         Change {
             kind,
-            cause: 0,
+            cause: cause::ORDINARY_WRITE,
             key,
             value_type: ValueType::String,
             value,
