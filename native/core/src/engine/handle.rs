@@ -745,7 +745,7 @@ impl EngineHandle {
         })
     }
 
-    /// Reads a value and its header into `out` without disk I/O (`PointReader::get_cached`). It
+    /// Reads a value and its header into `out` without disk I/O (`PointReader::get_cached_if`). It
     /// misses if the read would need the disk, acknowledged writes are not applied yet, or the key
     /// expires by the log time `due_cutoff`.
     pub fn get_cached(

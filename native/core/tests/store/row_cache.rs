@@ -114,7 +114,7 @@ impl Replicas {
                     .cached
                     .store()
                     .reader
-                    .get_cached(group, key, &mut Vec::new())
+                    .get_cached_if(group, key, Default::default(), &mut Vec::new())
                     .unwrap()
             }
             Step::Split => {

@@ -151,8 +151,11 @@ pub trait StoreHelpers {
 
     /// Reads the current value of one key, without a snapshot.
     fn get_from_memory(&self, group: u32, key: &[u8]) -> MemoryRead {
-        let (outcome, value) =
-            capture_output(|out| self.store().reader.get_cached(group, key, out));
+        let (outcome, value) = capture_output(|out| {
+            self.store()
+                .reader
+                .get_cached_if(group, key, Default::default(), out)
+        });
         match outcome.unwrap() {
             CachedRead::Found => MemoryRead::Found(value[CACHED_HEADER_BYTES..].to_vec()),
             CachedRead::Absent => MemoryRead::Absent,

@@ -34,11 +34,11 @@ const FETCH_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// `is_readable_under_lease` gives up after it has examined this many bytes of values.
 const EXPIRY_CHECK_BYTES_MAX: usize = 256 * 1024;
 
-/// Precedes a value from `PointReader::get_cached`: the revision, and the log time at which the key
-/// expires, or zero if it has no TTL. Each is a little-endian u64.
+/// Precedes a value from `PointReader::get_cached_if`: the revision, and the log time at which the
+/// key expires, or zero if it has no TTL. Each is a little-endian u64.
 pub const CACHED_HEADER_BYTES: usize = 16;
 
-/// The result of `PointReader::get_cached`.
+/// The result of `PointReader::get_cached_if`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CachedRead {
     Found,
@@ -160,18 +160,6 @@ impl PointReader {
         read_replies(snapshot, source, (request, reads), budget_bytes, out)
     }
 
-    /// Appends a header (`CACHED_HEADER_BYTES`) and the current value of `key` to `out`, reading
-    /// only from memory. `NotInMemory` tells the caller to fall back to `read`. It is returned if
-    /// the key is not cached, is not served by this group, or is locked by a transaction.
-    pub fn get_cached(
-        &self,
-        group: u32,
-        key: &[u8],
-        out: &mut Vec<u8>,
-    ) -> Result<CachedRead, StoreError> {
-        self.get_cached_if(group, key, ReadCondition::default(), out)
-    }
-
     /// Returns true if the group serves all keys of the request, and none is locked or expires by
     /// the condition's horizon. No key of the group may expire before `earliest_expiry`. Does no
     /// I/O, and returns false if it cannot tell.
@@ -196,7 +184,9 @@ impl PointReader {
         })
     }
 
-    /// Like `get_cached`, but also returns `NotInMemory` if `condition` does not hold.
+    /// Appends a header (`CACHED_HEADER_BYTES`) and the current value of `key` to `out`, reading
+    /// only from memory. `NotInMemory` tells the caller to fall back to `read`. It is also returned
+    /// if `condition` does not hold, or the key is in another shard, is locked or is a collection.
     pub fn get_cached_if(
         &self,
         group: u32,
