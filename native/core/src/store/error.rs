@@ -111,20 +111,13 @@ impl From<rocksdb::Error> for StoreError {
     }
 }
 
-/// Classifies an error of RocksDB. Only this function looks at the text of an error. That cannot be
+/// Classifies an error of RocksDB, by the kind and also by the text of the error. That cannot be
 /// avoided, because RocksDB's C API returns nothing else: it has no errno, and `kind` is itself
 /// parsed from the text. The kind is not enough, because RocksDB reports corruption whenever it
 /// cannot open a table file, even for lack of permission or file descriptors. That is corruption
 /// only if the file is missing.
 pub(super) fn classify(kind: rocksdb::ErrorKind, reason: String) -> StoreError {
-    const ERRNO_MAX: i32 = 133; // the highest on Linux
-    let find = |errno| {
-        let text = std::io::Error::from_raw_os_error(errno).to_string();
-        let (description, _) = text.split_once(" (os error")?;
-        // The description comes after any path, and may be a prefix of another description.
-        Some((reason.rfind(description)?, description.len(), errno))
-    };
-    let errno = (1..=ERRNO_MAX).filter_map(find).max().map(|found| found.2);
+    let errno = errno_in(&reason);
     const READS: [&str; 5] = [
         "While pread",
         "for random read",
@@ -153,6 +146,21 @@ pub(super) fn classify(kind: rocksdb::ErrorKind, reason: String) -> StoreError {
         }
         _ => StoreError::Io { reason, errno },
     }
+}
+
+/// Returns the errno whose description appears last in `reason`.
+fn errno_in(reason: &str) -> Option<i32> {
+    const ERRNO_MAX: i32 = 133; // the highest on Linux
+    let find = |errno| {
+        let text = std::io::Error::from_raw_os_error(errno).to_string();
+        let (description, _) = text.split_once(" (os error")?;
+        // The description comes after any path, and may be a prefix of another description.
+        Some((reason.rfind(description)?, description.len(), errno))
+    };
+    (1..=ERRNO_MAX)
+        .filter_map(find)
+        .max()
+        .map(|(_, _, errno)| errno)
 }
 
 #[cfg(test)]

@@ -175,21 +175,8 @@ impl StoreOptions {
         options.set_paranoid_checks(true);
         if let Some(memory_disk) = &self.memory_disk {
             options.set_env(&memory_disk.env);
-            // The timing of background compactions is nondeterministic, and affects which reads hit
-            // the cache. The simulator must be deterministic, so `Database::flush` compacts
-            // synchronously instead.
-            options.set_disable_auto_compactions(true);
-        } else {
-            options.set_disable_auto_compactions(!self.compacts);
-            super::compaction_errors::ignore_lack_of_space(&mut options);
-            // This filter drops nothing. It throttles compactions by sleeping.
-            options.set_compaction_filter_factory(urgency.clone());
-            options.add_compact_on_deletion_collector_factory(
-                DELETIONS_WINDOW,
-                DELETIONS_IN_WINDOW,
-                /* deletion_ratio (disabled) */ 0.0,
-            );
         }
+        self.configure_compactions(&mut options, urgency);
         options.set_max_open_files(self.max_open_files);
         // Each shard of the cache of open files rounds its share up, so a small limit holds only
         // with few shards.
@@ -198,31 +185,41 @@ impl StoreOptions {
         // A store has few table files to load when it opens, so starting RocksDB's default of 16
         // threads would take longer than the loading itself.
         options.set_max_file_opening_threads(2);
-        // RocksDB gives a quarter of the jobs to flushes, and at least one.
-        let threads = self.compaction_threads;
-        options.set_max_background_jobs((threads + ((threads - 1) / 3).max(1)) as i32);
-        // Level 0 is compacted by one job at a time, which only subcompactions can speed up.
-        options.set_max_subcompactions(threads.div_ceil(2).min(4) as u32);
         options.set_bytes_per_sync(MIB);
         options.set_avoid_unnecessary_blocking_io(true);
         // There is only one writer, so concurrent memtable inserts would only add overhead.
         options.set_allow_concurrent_memtable_write(false);
         self.configure_memtables_and_levels(&mut options);
-        // RocksDB's own log file: errors and warnings, two files of at most 4 MiB; no periodic
-        // statistics.
-        options.set_log_level(LogLevel::Warn);
-        options.set_keep_log_file_num(2);
-        options.set_max_log_file_size(4 * MIB as usize);
-        options.set_stats_dump_period_sec(0);
-        options.set_stats_persist_period_sec(0);
-        // Each flush and compaction extends the manifest, by default to 1 GiB, which a start must
-        // replay. RocksDB raises this limit to six times the size of a rewritten manifest.
-        options.set_max_manifest_file_size(4 * MIB as usize);
+        limit_info_log_and_manifest(&mut options);
         Ok(RocksDbOptions {
             database: options,
             block_cache,
             change_log_family: self.change_log_options(&table_options),
         })
+    }
+
+    fn configure_compactions(&self, options: &mut Options, urgency: &CompactionUrgency) {
+        if self.memory_disk.is_some() {
+            // The timing of background compactions is nondeterministic, and affects which reads hit
+            // the cache. The simulator must be deterministic, so `Database::flush` compacts
+            // synchronously instead.
+            options.set_disable_auto_compactions(true);
+        } else {
+            options.set_disable_auto_compactions(!self.compacts);
+            super::compaction_errors::ignore_lack_of_space(options);
+            // This filter drops nothing. It throttles compactions by sleeping.
+            options.set_compaction_filter_factory(urgency.clone());
+            options.add_compact_on_deletion_collector_factory(
+                DELETIONS_WINDOW,
+                DELETIONS_IN_WINDOW,
+                /* deletion_ratio (disabled) */ 0.0,
+            );
+        }
+        // RocksDB gives a quarter of the jobs to flushes, and at least one.
+        let threads = self.compaction_threads;
+        options.set_max_background_jobs((threads + ((threads - 1) / 3).max(1)) as i32);
+        // Level 0 is compacted by one job at a time, which only subcompactions can speed up.
+        options.set_max_subcompactions(threads.div_ceil(2).min(4) as u32);
     }
 
     fn change_log_options(&self, table_options: &BlockBasedOptions) -> Options {
@@ -321,4 +318,17 @@ impl StoreOptions {
         table_options.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
         table_options
     }
+}
+
+fn limit_info_log_and_manifest(options: &mut Options) {
+        // RocksDB's own log file: errors and warnings, two files of at most 4 MiB; no periodic
+        // statistics.
+        options.set_log_level(LogLevel::Warn);
+        options.set_keep_log_file_num(2);
+        options.set_max_log_file_size(4 * MIB as usize);
+        options.set_stats_dump_period_sec(0);
+        options.set_stats_persist_period_sec(0);
+        // Each flush and compaction extends the manifest, by default to 1 GiB, which a start must
+        // replay. RocksDB raises this limit to six times the size of a rewritten manifest.
+        options.set_max_manifest_file_size(4 * MIB as usize);
 }

@@ -236,10 +236,73 @@ fn read_page(
     if !request.end.is_empty() && request.first >= request.end {
         return Ok((page, false));
     }
-    // A cross-shard transaction may have committed a write that has not reached its locked key yet.
-    // A scan that could miss such a write fails with `KeyLocked`.
-    let txn_locks = &descriptor.txn_locks;
-    let check_unlocked = |first: &[u8], end: &[u8]| {
+    if let ScanOutput::ReplyPart(reads) = request.output {
+        check_unlocked(snapshot, request, request.first, request.end)?;
+        let (part, has_more) = read_part(snapshot, request.first, reads)?;
+        push_internal_row(&mut page, request.first, &part);
+        return Ok((page, has_more));
+    }
+    read_entries(snapshot, request)
+}
+
+/// Fills a page with the live keys of a range that the shard serves. Also returns whether more
+/// keys follow.
+fn read_entries(
+    snapshot: &ReadSnapshot,
+    request: &ParsedScan<'_>,
+) -> Result<(ScanPageWriter, bool), StoreError> {
+    let mut page = ScanPageWriter::default();
+    let clock = snapshot.applied().clock();
+    let page_bytes = request
+        .page_bytes
+        .min(SCAN_PAGE_BYTES_MAX)
+        .min(REPLY_BYTES_MAX);
+    let keyspace = snapshot.descriptor().data_keyspace.id();
+    let range = data_row_range_between(keyspace, request.first, request.end);
+    let mut entries = snapshot
+        .rows(range, ReadOptions::default(), request.reverse)
+        .without_bodies();
+    while let Some((row_key, row)) = entries.next_row()? {
+        // Skip the keys that have expired by the time of the last applied log entry.
+        let stored =
+            StoredValue::parse_if_live(RowHead::of(row).bytes, clock)?
+                .filter(|stored| !(request.skip_locks && stored.expiry.is_lock()))
+                .filter(|stored| !(request.skip_collections && stored.is_collection()));
+        let Some(stored) = stored else { continue };
+            let key = &row_key[PREFIX_BYTES..];
+            let body = match request.keys_only || page.count() == request.limit {
+                true => None,
+                false => body_of(snapshot, row_key, row, snapshot.disk_options())?,
+            };
+            let stored = body.as_deref().map_or(Ok(stored), StoredValue::parse)?;
+            let reply;
+            let mut entry = stored.for_client(clock, request.keys_only);
+            let runs_query = stored.is_collection() && page.count() == 0 && !request.keys_only;
+            if runs_query && let ScanOutput::Query(query) = request.output {
+                reply = run_query(snapshot, key, query)?;
+                entry.bytes = &reply;
+            }
+            let bytes = key.len() + entry.bytes.len() + expiry_bytes(entry.expires_at);
+            // The first entry is always accepted, so that the scan makes progress.
+            let fits = page.bytes_with_entry(bytes) <= page_bytes || page.count() == 0;
+            if page.count() == request.limit || !fits {
+                // This page covers the part of the range that was scanned before `key`.
+                match request.reverse {
+                    true => check_unlocked(snapshot, request, key, request.end)?,
+                    false => check_unlocked(snapshot, request, request.first, key)?,
+                }
+                return Ok((page, true));
+            }
+            page.push(key, entry);
+    }
+    check_unlocked(snapshot, request, request.first, request.end)?;
+    Ok((page, false))
+}
+
+/// A cross-shard transaction may have committed a write that has not reached its locked key yet.
+/// Fails with `KeyLocked` if the page that covers `[first, end)` could miss such a write.
+fn check_unlocked(snapshot: &ReadSnapshot, request: &ParsedScan<'_>, first: &[u8], end: &[u8]) -> Result<(), StoreError> {
+    let txn_locks = &snapshot.descriptor().txn_locks;
         let is_blocked = match request.source {
             // Check only this page's keys, and only locks that could hide a write up to the
             // revision that the client must see.
@@ -253,58 +316,6 @@ fn read_page(
             ScanSource::Snapshot { .. } => false,
         };
         (!is_blocked).then_some(()).ok_or(StoreError::KeyLocked)
-    };
-    if let ScanOutput::ReplyPart(reads) = request.output {
-        check_unlocked(request.first, request.end)?;
-        let (part, has_more) = read_part(snapshot, request.first, reads)?;
-        push_internal_row(&mut page, request.first, &part);
-        return Ok((page, has_more));
-    }
-    let page_bytes = request
-        .page_bytes
-        .min(SCAN_PAGE_BYTES_MAX)
-        .min(REPLY_BYTES_MAX);
-    let keyspace = descriptor.data_keyspace.id();
-    let range = data_row_range_between(keyspace, request.first, request.end);
-    let mut entries = snapshot
-        .rows(range, ReadOptions::default(), request.reverse)
-        .without_bodies();
-    while let Some((row_key, row)) = entries.next_row()? {
-        // Skip the keys that have expired by the time of the last applied log entry.
-        let stored =
-            StoredValue::parse_if_live(RowHead::of(row).bytes, snapshot.applied().clock())?
-                .filter(|stored| !(request.skip_locks && stored.expiry.is_lock()))
-                .filter(|stored| !(request.skip_collections && stored.is_collection()));
-        if let Some(stored) = stored {
-            let key = &row_key[PREFIX_BYTES..];
-            let body = match request.keys_only || page.count() == request.limit {
-                true => None,
-                false => body_of(snapshot, row_key, row, snapshot.disk_options())?,
-            };
-            let stored = body.as_deref().map_or(Ok(stored), StoredValue::parse)?;
-            let reply;
-            let mut entry = stored.for_client(snapshot.applied().clock(), request.keys_only);
-            let runs_query = stored.is_collection() && page.count() == 0 && !request.keys_only;
-            if runs_query && let ScanOutput::Query(query) = request.output {
-                reply = run_query(snapshot, key, query)?;
-                entry.bytes = &reply;
-            }
-            let bytes = key.len() + entry.bytes.len() + expiry_bytes(entry.expires_at);
-            // The first entry is always accepted, so that the scan makes progress.
-            let fits = page.bytes_with_entry(bytes) <= page_bytes || page.count() == 0;
-            if page.count() == request.limit || !fits {
-                // This page covers the part of the range that was scanned before `key`.
-                match request.reverse {
-                    true => check_unlocked(key, request.end)?,
-                    false => check_unlocked(request.first, key)?,
-                }
-                return Ok((page, true));
-            }
-            page.push(key, entry);
-        }
-    }
-    check_unlocked(request.first, request.end)?;
-    Ok((page, false))
 }
 
 /// Answers a scan that asks for one of the group's own rows. The page is empty if there is no row.

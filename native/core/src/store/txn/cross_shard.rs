@@ -187,38 +187,41 @@ fn encode_writes_since(overlay: &Overlay, first_write: usize) -> Vec<u8> {
         })
         .collect();
     if writes.iter().map(TxnItem::encoded_len).sum::<usize>() > WRITE_SET_COMPACT_BYTES {
+        drop_superseded_writes(&mut writes);
+    }
+    let mut bytes = Vec::with_capacity(writes.iter().map(TxnItem::encoded_len).sum());
+    writes.iter().for_each(|item| item.encode_into(&mut bytes));
+    bytes
+}
+
+/// Sorts `writes` by key, and keeps the last write of each. If that write changed only the TTL
+/// (`Touched`), it keeps the earlier write's variant, so that a put is still reported as a put.
+fn drop_superseded_writes(writes: &mut Vec<TxnItem<'_>>) {
         writes.sort_by_key(|item| item.key);
-        // Keep the last write of each key. If that write changed only the TTL (`Touched`), keep
-        // the earlier write's variant, so that a put is still reported as a put.
         let mut key_with_kept_put = None;
         writes.dedup_by(|later, kept| {
-            let is_same = later.key == kept.key;
+            if later.key != kept.key { return false; }
             match (later.content, &mut kept.content) {
                 (Content::Touched(stored), Content::Present(old) | Content::Touched(old))
-                    if is_same =>
+                    =>
                 {
                     *old = stored
                 }
                 // A silent change must not hide an earlier one, for which a client may be blocked.
                 (Content::Present(stored), Content::Present(old))
-                    if is_same && later.cause == Event::Silent as u8 =>
+                    if later.cause == Event::Silent as u8 =>
                 {
                     *old = stored
                 }
                 // One put stays before a deletion, so that a WATCH of the absent key notices it.
                 (Content::Deleted { .. }, Content::Present(_))
-                    if is_same && key_with_kept_put != Some(later.key) =>
+                    if key_with_kept_put != Some(later.key) =>
                 {
                     key_with_kept_put = Some(later.key);
                     return false;
                 }
-                _ if is_same => *kept = *later,
-                _ => {}
+                _ => *kept = *later,
             }
-            is_same
+            true
         });
-    }
-    let mut bytes = Vec::with_capacity(writes.iter().map(TxnItem::encoded_len).sum());
-    writes.iter().for_each(|item| item.encode_into(&mut bytes));
-    bytes
 }

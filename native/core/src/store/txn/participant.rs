@@ -13,7 +13,7 @@ use crate::command::limits::KEY_BYTES_MAX;
 use crate::store::StoreError;
 use crate::store::apply::delete_range::RangeScanner;
 use crate::store::apply::outcome::{Executed, Outcome, Rejection};
-use crate::store::apply::staged_data::StagedData;
+use crate::store::apply::staged_data::{CurrentValue, StagedData};
 use crate::store::db::database::Database;
 use crate::store::db::rows::PendingRows;
 use crate::store::db::value::StoredValue;
@@ -124,17 +124,8 @@ fn read_requested(
                 None => Content::Unread,
             },
             Wanted::Value | Wanted::ValueAndPages { .. } => {
-                // If the key was written recently, `current` only points into `overlay`, the
-                // unwritten values, and `stored` fetches it from there.
                 current = data.read_and_charge(request.key)?;
-                let absent = || {
-                    let since = data.absent_keys.since(request.key);
-                    since.map_or(Content::Absent, Content::AbsentSince)
-                };
-                current.stored(data.overlay).map_or_else(absent, |stored| {
-                    let deadline = data.clock.deadline(stored.expiry);
-                    Content::Present(stored.with_expiry(Expiry::from_ttl_time(deadline)))
-                })
+                content_of(data, request.key, &current)
             }
             Wanted::Count { end, count_max } => {
                 // Splits may replace the lock's two outer bounds with longer keys.
@@ -169,6 +160,16 @@ fn read_requested(
         }
     }
     Ok(read_set)
+}
+
+/// Returns what a read set says about a key's value. Its expiry is in TTL time, even for a lock.
+fn content_of<'v>(data: &'v StagedData<'_>, key: &[u8], current: &'v CurrentValue<'_>) -> Content<'v> {
+    let Some(stored) = current.stored(data.overlay) else {
+        let since = data.absent_keys.since(key);
+        return since.map_or(Content::Absent, Content::AbsentSince);
+    };
+    let deadline = data.clock.deadline(stored.expiry);
+    Content::Present(stored.with_expiry(Expiry::from_ttl_time(deadline)))
 }
 
 /// Applies one chunk of the write set to the locked keys of this shard, and unlocks them after
