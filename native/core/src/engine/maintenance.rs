@@ -273,7 +273,7 @@ impl Maintainer {
             self.disk_space
                 .probe_quota(&mut last_probe, self.clock.ms());
             let flush = self.check_space() || requests.flush;
-            let reclaim = self.is_reclaim_due(flush);
+            let reclaim = self.poll_reclaimer(flush);
             self.run_once(flush || reclaim);
             if reclaim && !self.health.stopped() {
                 self.store.get().reclaimer.lock().start();
@@ -288,10 +288,10 @@ impl Maintainer {
     }
 
     /// Returns true if the store should be flushed, and its deleted rows then compacted.
-    fn is_reclaim_due(&self, will_flush: bool) -> bool {
+    fn poll_reclaimer(&self, will_flush: bool) -> bool {
         let reclaimer = &self.store.get().reclaimer;
         !self.store.damage.is_store_damaged()
-            && reclaimer.lock().is_due(self.clock.ms(), will_flush)
+            && reclaimer.lock().poll(self.clock.ms(), will_flush)
     }
 
     fn measure_compactions(&self) {

@@ -241,11 +241,11 @@ impl Store {
         mode: ApplyMode,
         results: &mut Vec<u8>,
     ) -> Result<(AppliedPosition, usize), StoreError> {
-        let group_entry = self.apply_states.find_or_create(group, || {
+        let shared = self.apply_states.find_or_create(group, || {
             let descriptor = self.published.lock().create_group(group);
             ApplyState::new(descriptor, AppliedPosition::default(), ChangeLog::default())
         });
-        let state = &mut *group_entry.lock();
+        let state = &mut *shared.lock();
         if state.split.is_some() {
             return Err(StoreError::Busy);
         }
@@ -256,10 +256,10 @@ impl Store {
         let executor = Executor::new(group, state, stored, mode, &self.limits, limits);
         let result = executor.execute(records, results);
         self.apply_states
-            .set_open_bytes(&group_entry, state.memory_bytes());
+            .set_open_bytes(&shared, state.memory_bytes());
         let cost = result?;
         // Add this call's timers to the index that finds expired keys.
-        group_entry
+        shared
             .expiry_index
             .lock()
             .on_executed(&state.timers, timers_start);
@@ -519,8 +519,8 @@ impl Store {
     pub fn key_range_and_size(&self, group: u32) -> Option<(KeyRange, u64)> {
         let descriptor = self.published.descriptor(group)?;
         let key_range = descriptor.key_range.clone();
-        let rocksdb_key_prefix = descriptor.data_keyspace.id();
-        let [data, _, pages] = client_row_ranges(rocksdb_key_prefix, &key_range);
+        let keyspace = descriptor.data_keyspace.id();
+        let [data, _, pages] = client_row_ranges(keyspace, &key_range);
         let ranges = [data, pages].into_iter().flat_map(with_bodies);
         let sizes = ranges.map(|(from, end)| self.database.disk_bytes_in_range(&from, &end));
         Some((key_range, sizes.sum()))

@@ -178,7 +178,7 @@ fn is_reclaim_due_at_second(db: &DiskStore, second: u64) -> bool {
     db.store
         .reclaimer
         .lock()
-        .is_due(second * 1000, is_caller_about_to_flush)
+        .poll(second * 1000, is_caller_about_to_flush)
 }
 
 #[test]

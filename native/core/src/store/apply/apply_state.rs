@@ -420,8 +420,8 @@ impl ApplyStates {
     /// Returns true if the last executed record splits the shard. It must be written before
     /// execution continues.
     pub fn has_pending_split(&self, group: u32) -> bool {
-        let group_entry = self.find(group);
-        group_entry.is_some_and(|entry| entry.lock().split.is_some())
+        let shared = self.find(group);
+        shared.is_some_and(|shared| shared.lock().split.is_some())
     }
 
     /// Called once `closed` is in RocksDB. Indexes its timers, and creates its split child's state.

@@ -140,17 +140,17 @@ impl<'s> BackupReplay<'s> {
         }
     }
 
-    fn apply_change(&mut self, next: Change<'_>, clock: ExpiryClock) -> Result<(), StoreError> {
+    fn apply_change(&mut self, change: Change<'_>, clock: ExpiryClock) -> Result<(), StoreError> {
         let data = data_prefix(self.data_keyspace);
         let timers = timer_prefix(self.data_keyspace);
-        let (key, expiry) = (next.key, next.expiry);
-        match next.kind {
+        let (key, expiry) = (change.key, change.expiry);
+        match change.kind {
             ChangeKind::Put { revision } => {
                 let stored = StoredValue {
                     revision,
                     expiry,
-                    value_type: next.value_type,
-                    bytes: next.value,
+                    value_type: change.value_type,
+                    bytes: change.value,
                 };
                 self.batch.put_value(&data, key, stored);
             }
@@ -166,7 +166,7 @@ impl<'s> BackupReplay<'s> {
         if let Some(due) = clock.deadline(expiry) {
             let timer = Timer::at(due);
             self.batch.put_timer(self.data_keyspace, key, timer);
-        } else if !matches!(next.kind, ChangeKind::Put { .. }) {
+        } else if !matches!(change.kind, ChangeKind::Put { .. }) {
             self.batch.delete(&timers, key);
         }
         Ok(())

@@ -651,7 +651,7 @@ impl Database {
         if !overlaps || matches!(self.has_rows(change_log_page_range(keyspace)), Ok(false)) {
             return false;
         }
-        batch.delete_page_range(&pages_begin, &pages_end);
+        batch.delete_change_log_range(&pages_begin, &pages_end);
         // As in `delete_rows`, only point tombstones trigger a compaction.
         for page_number in 0..DUMMY_PAGE_DELETIONS {
             batch.delete(&group_prefix(keyspace), &change_log_page_key(page_number));

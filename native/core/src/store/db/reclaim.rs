@@ -62,7 +62,7 @@ impl DeletionSample {
 }
 
 /// A sampled key, and the estimated size of the deleted rows around it in the table files.
-struct Garbage {
+struct SampledGarbage {
     key: Vec<u8>,
     bytes: u64,
 }
@@ -71,7 +71,7 @@ pub struct Reclaimer {
     database: Arc<Database>,
     sample: Arc<Mutex<DeletionSample>>,
     /// Sorted by key.
-    garbage: Vec<Garbage>,
+    garbage: Vec<SampledGarbage>,
     /// The part of `garbage` to compact, and when. `None` while no key range has enough garbage.
     planned: Option<(Range<usize>, u64)>,
     measure_at_ms: u64,
@@ -127,7 +127,7 @@ impl Reclaimer {
                 continue;
             };
             let bytes = row_bytes * sample.count / sample.keys.len() as u64;
-            self.garbage.push(Garbage { key, bytes });
+            self.garbage.push(SampledGarbage { key, bytes });
         }
         self.garbage.sort_by(|a, b| a.key.cmp(&b.key));
         if self.garbage.len() > GARBAGE_KEYS_MAX {
@@ -167,8 +167,8 @@ impl Reclaimer {
     /// Updates the estimate of the garbage, and returns true if the caller should flush and then
     /// call `start`. Call it about once a second. Also call it with `will_flush` before a
     /// flush for any other reason, after which the deleted rows could no longer be looked up. May
-    /// read from disk.
-    pub fn is_due(&mut self, now_ms: u64, will_flush: bool) -> bool {
+    /// read from disk. If there is no space to sweep in parts, this calls `start` itself.
+    pub fn poll(&mut self, now_ms: u64, will_flush: bool) -> bool {
         if !will_flush && now_ms < self.measure_at_ms {
             return false;
         }
@@ -210,11 +210,11 @@ impl Reclaimer {
             return;
         }
         // Without the space for one part, a sweep can still succeed if nearly all rows are deleted.
-        let needs_count = self.planned.is_none() && !self.has_space_to_sweep();
+        let must_measure_live_rows = self.planned.is_none() && !self.has_space_to_sweep();
         let (first, last) = if let Some((part, _)) = self.planned.take() {
             let mut keys = self.garbage.drain(part).map(|garbage| garbage.key);
             (keys.next(), keys.next_back())
-        } else if needs_count {
+        } else if must_measure_live_rows {
             (None, None)
         } else if let Some(first) = self.sweep_from.take() {
             self.sweep_from = self.database.end_of_part(&first);
@@ -226,7 +226,7 @@ impl Reclaimer {
         // The call blocks until RocksDB has finished, and the maintenance thread must not wait.
         let compact = move || {
             let started = Instant::now();
-            if !needs_count || database.has_disk_space_for_live_rows() {
+            if !must_measure_live_rows || database.has_disk_space_for_live_rows() {
                 database.db.compact_range(first, last);
             }
             started.elapsed()
@@ -237,14 +237,14 @@ impl Reclaimer {
     }
 }
 
-fn total_bytes(garbage: &[Garbage]) -> u64 {
+fn total_bytes(garbage: &[SampledGarbage]) -> u64 {
     garbage.iter().map(|each| each.bytes).sum()
 }
 
 /// Attributes all bytes of `neighbours` to the key that has the most.
-fn merge(neighbours: &[Garbage]) -> Option<Garbage> {
+fn merge(neighbours: &[SampledGarbage]) -> Option<SampledGarbage> {
     let largest = neighbours.iter().max_by_key(|each| each.bytes)?;
-    Some(Garbage {
+    Some(SampledGarbage {
         key: largest.key.clone(),
         bytes: total_bytes(neighbours),
     })

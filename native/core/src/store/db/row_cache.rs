@@ -122,20 +122,20 @@ impl RowCache {
     /// SAFETY: equal tokens rule out that the key was created and deleted between two reads.
     /// Claim:   if two snapshots yield the same token, the key was not written between them, except
     ///          with probability 2^-52.
-    /// Why:     the token is a hash of the seed, the write stamp and `stored_key`, which begins
+    /// Why:     the token is a hash of the seed, the write stamp and `row_key`, which begins
     ///          with a keyspace id (a prefix that identifies the shard's state). Equal tokens thus
     ///          come from the same run of the store and the same keyspace, where every write is
     ///          stamped. They also have the same stamp, so the last write precedes both snapshots.
     /// Assumes: installing a Raft snapshot, whose writes are not stamped, uses a new keyspace id.
     /// Tested:  test/unit/scenarios/shards/get-many.test.ts
-    pub fn absence_token(&self, stored_key: &[u8], sequence: u64) -> Option<u64> {
+    pub fn absence_token(&self, row_key: &[u8], sequence: u64) -> Option<u64> {
         let last_write =
-            stamp_of(&self.write_stamps, self.hash(stored_key)).load(Ordering::Acquire);
+            stamp_of(&self.write_stamps, self.hash(row_key)).load(Ordering::Acquire);
         if last_write > sequence {
             return None;
         }
         let mut hasher = DefaultHasher::new();
-        (self.seed, stored_key, last_write).hash(&mut hasher);
+        (self.seed, row_key, last_write).hash(&mut hasher);
         // Keep 53 bits, which JavaScript represents exactly, and avoid zero.
         Some((hasher.finish() >> (u64::BITS - 53)) | 1)
     }

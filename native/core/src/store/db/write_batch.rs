@@ -213,7 +213,7 @@ impl WriteBatchBuilder {
     }
 
     /// Deletes the change log pages in `[from, end)`.
-    pub fn delete_page_range(&mut self, from: &[u8], end: &[u8]) {
+    pub fn delete_change_log_range(&mut self, from: &[u8], end: &[u8]) {
         self.add_range_record(&[TAG_FAMILY_DELETE_RANGE, CHANGE_LOG_FAMILY_ID], from, end);
     }
 

@@ -1,8 +1,6 @@
 //! Point reads (gets) from one read snapshot. A caller on a latency-sensitive thread can restrict a
 //! read to memory, and repeat it on another thread if it misses.
 //!
-//! In this file, `stored_key` is a client's key with its RocksDB prefix.
-//!
 //! TTLs are checked against the time of the last applied log entry.
 
 use std::sync::Arc;
@@ -140,10 +138,10 @@ impl PointReader {
         if request.count() > 1
             && let Some(cache) = self.row_cache.try_read()
         {
-            let mut stored_key = stored_key(snapshot.descriptor(), &[]);
+            let mut row_key = row_key(snapshot.descriptor(), &[]);
             let hash = |key| {
                 self.row_cache
-                    .hash(replace_client_key(&mut stored_key, key))
+                    .hash(replace_client_key(&mut row_key, key))
             };
             cache.prefetch(
                 &request
@@ -203,7 +201,7 @@ impl PointReader {
         else {
             return Ok(CachedRead::NotInMemory);
         };
-        let key = stored_key(snapshot.descriptor(), key);
+        let key = row_key(snapshot.descriptor(), key);
         let Some(row) = snapshot.get_cached(&key)? else {
             return Ok(CachedRead::NotInMemory);
         };
@@ -239,7 +237,7 @@ impl PointReader {
                 return Ok(None);
             };
             let sequence = self.published.latest_sequence_number();
-            (stored_key(&state.descriptor, key), state.applied, sequence)
+            (row_key(&state.descriptor, key), state.applied, sequence)
         };
         let Some(cache) = self.row_cache.try_read() else {
             return Ok(None);
@@ -250,7 +248,8 @@ impl PointReader {
     }
 }
 
-fn stored_key(descriptor: &RangeDescriptor, key: &[u8]) -> Vec<u8> {
+/// Returns the RocksDB key of a client's key.
+fn row_key(descriptor: &RangeDescriptor, key: &[u8]) -> Vec<u8> {
     [&data_prefix(descriptor.data_keyspace.id())[..], key].concat()
 }
 
@@ -299,10 +298,10 @@ fn read_from_memory(
     snapshot.check_read(request)?;
     let sequence = snapshot.sequence_number();
     response.horizon = log_time_horizon.map(|horizon| response.clock.at_log_time(horizon));
-    let mut stored_key = data_prefix(snapshot.descriptor().data_keyspace.id()).to_vec();
+    let mut row_key = data_prefix(snapshot.descriptor().data_keyspace.id()).to_vec();
     let hashes: Vec<u64> = request
         .keys()
-        .map(|key| row_cache.hash(replace_client_key(&mut stored_key, key)))
+        .map(|key| row_cache.hash(replace_client_key(&mut row_key, key)))
         .collect();
     let mut cache = row_cache.try_read();
     for (index, (key, &hash)) in request.keys().zip(&hashes).enumerate() {
@@ -310,10 +309,10 @@ fn read_from_memory(
         if is_batch_start && let Some(cache) = &cache {
             cache.prefetch(&hashes[index..hashes.len().min(index + BATCH_KEYS)]);
         }
-        replace_client_key(&mut stored_key, key);
+        replace_client_key(&mut row_key, key);
         let cached = cache
             .as_ref()
-            .and_then(|cache| cache.find(&stored_key, hash, sequence));
+            .and_then(|cache| cache.find(&row_key, hash, sequence));
         if cached.is_some_and(|value| try_spend(budget_bytes, value.len())) {
             response.add(key, cached)?;
             continue;
@@ -322,7 +321,7 @@ fn read_from_memory(
         if is_over_budget {
             return Ok(false);
         }
-        let Some(found) = snapshot.get_cached(&stored_key)? else {
+        let Some(found) = snapshot.get_cached(&row_key)? else {
             return Ok(false);
         };
         if !try_spend(budget_bytes, found.as_ref().map_or(0, |value| value.len())) {
@@ -331,7 +330,7 @@ fn read_from_memory(
         response.add(key, found.as_deref())?;
         if let Some(value) = &found {
             drop(cache);
-            row_cache.try_insert(&stored_key, hash, sequence, value);
+            row_cache.try_insert(&row_key, hash, sequence, value);
             cache = row_cache.try_read();
         }
     }
@@ -339,11 +338,11 @@ fn read_from_memory(
     Ok(!response.has_key_expiring_by_horizon)
 }
 
-/// Keeps the RocksDB prefix of `stored_key`, and replaces the rest with `key`.
-fn replace_client_key<'k>(stored_key: &'k mut Vec<u8>, key: &[u8]) -> &'k [u8] {
-    stored_key.truncate(PREFIX_BYTES);
-    stored_key.extend_from_slice(key);
-    stored_key
+/// Keeps the RocksDB prefix of `row_key`, and replaces the rest with `key`.
+fn replace_client_key<'k>(row_key: &'k mut Vec<u8>, key: &[u8]) -> &'k [u8] {
+    row_key.truncate(PREFIX_BYTES);
+    row_key.extend_from_slice(key);
+    row_key
 }
 
 /// Subtracts `bytes` from the budget if they fit. Otherwise halves the budget and returns false, so
@@ -384,19 +383,19 @@ fn read_from_disk(
         }
         let chunk: Vec<&[u8]> = keys.by_ref().take(BATCH_KEYS).collect();
         let to_fetch = chunk.iter().filter(|key| !large_values.contains_key(*key));
-        let stored_keys: Vec<Vec<u8>> = to_fetch.map(|key| [&prefix[..], key].concat()).collect();
-        let mut found = if let [key] = &stored_keys[..] {
+        let row_keys: Vec<Vec<u8>> = to_fetch.map(|key| [&prefix[..], key].concat()).collect();
+        let mut found = if let [key] = &row_keys[..] {
             vec![db.get_pinned_opt(key, options)]
         } else {
             db.batched_multi_get_cf_opt(
                 family,
-                &stored_keys,
+                &row_keys,
                 /* sorted_input */ false,
                 options,
             )
         }
         .into_iter()
-        .zip(&stored_keys);
+        .zip(&row_keys);
         let already_written: Vec<Option<WrittenEntry>> = chunk
             .iter()
             .map(|key| large_values.get(key).copied())
@@ -463,7 +462,7 @@ impl<'o> ReadResponse<'o> {
     fn absence_token(&self, key: &[u8]) -> Option<u64> {
         let descriptor = self.snapshot.descriptor();
         self.token_source?.absence_token(
-            &stored_key(descriptor, key),
+            &row_key(descriptor, key),
             self.snapshot.sequence_number(),
         )
     }
@@ -477,7 +476,7 @@ impl<'o> ReadResponse<'o> {
     fn add(&mut self, key: &[u8], row: Option<&[u8]>) -> Result<Option<WrittenEntry>, StoreError> {
         let snapshot = self.snapshot;
         if let Some(disk) = &snapshot.database().memory_disk {
-            disk.check_row(&stored_key(snapshot.descriptor(), key))?;
+            disk.check_row(&row_key(snapshot.descriptor(), key))?;
         }
         if self.token_source.is_some() && snapshot.descriptor().txn_locks.is_locked(key) {
             self.writer.push_absent(/* absence_token */ None);

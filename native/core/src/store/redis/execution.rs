@@ -520,7 +520,7 @@ impl KeyAccess for RedisExecutor<'_, '_> {
             return self.imported_page(key, number);
         };
         self.with_data(|data| data.pages.load(slot, data.stored))?;
-        let is_first_use = self.data.pages.is_first_use(slot);
+        let is_first_use = self.data.pages.mark_used(slot);
         let page = self.data.pages.bytes(slot).unwrap_or_default();
         self.data.budget.charge(page.len() / 2);
         if is_first_use {

@@ -47,7 +47,7 @@ struct BufferedPage {
     counted_bytes: usize,
     /// True if the page was used again since eviction last considered it.
     is_referenced: bool,
-    /// The `PageBuffer::request_number` of the last call of `is_first_use`.
+    /// The `PageBuffer::request_number` of the last call of `mark_used`.
     last_request: Option<u64>,
 }
 
@@ -137,8 +137,9 @@ impl PageBuffer {
         self.request_number += 1;
     }
 
-    /// Returns true once for each page after `begin_request`, whether or not it was buffered before.
-    pub fn is_first_use(&mut self, slot: PageSlot) -> bool {
+    /// Returns true if this is the first use of the page since `begin_request`. That does not depend
+    /// on whether the page was buffered before.
+    pub fn mark_used(&mut self, slot: PageSlot) -> bool {
         self.pages[slot.0].last_request.replace(self.request_number) != Some(self.request_number)
     }
 

@@ -23,9 +23,9 @@ impl Export {
 
     pub(in crate::store) fn new(snapshot: ReadSnapshot) -> Export {
         let [group_rows, data_rows, timers, collection_pages] = snapshot.descriptor().row_ranges();
-        // The pages are in another column family, so reading `group_rows` does not return them.
-        let pages = change_log_page_range(snapshot.descriptor().group_keyspace.id());
-        let remaining_ranges = vec![collection_pages, timers, data_rows, pages, group_rows];
+        // The change log's pages are in another column family, so `group_rows` omits them.
+        let change_log = change_log_page_range(snapshot.descriptor().group_keyspace.id());
+        let remaining_ranges = vec![collection_pages, timers, data_rows, change_log, group_rows];
         Export {
             snapshot,
             remaining_ranges,

@@ -90,12 +90,11 @@ pub(in crate::store) fn plan_split(
     applied: AppliedPosition,
     split: Split,
 ) -> (Arc<RangeDescriptor>, SplitOff) {
-    // `child_side` is the child's key range.
-    let (parent_range, child_side) = descriptor
+    let (parent_range, child_range) = descriptor
         .key_range
         .split(&split.key)
         .expect("the split was validated during execution");
-    let (parent_locks, child_locks) = descriptor.txn_locks.split(&parent_range, &child_side);
+    let (parent_locks, child_locks) = descriptor.txn_locks.split(&parent_range, &child_range);
     let parent_data_keyspace = match parent_range.has_all_keys() {
         // Only the cluster's first split leaves the parent with an unbounded range. The child takes
         // all client keys, with their keyspace. The parent then serves all system keys instead, in
@@ -104,7 +103,7 @@ pub(in crate::store) fn plan_split(
         false => descriptor.data_keyspace.clone(),
     };
     let split_off = if child_exists_or_existed {
-        let rows = client_row_ranges(descriptor.data_keyspace.id(), &child_side);
+        let rows = client_row_ranges(descriptor.data_keyspace.id(), &child_range);
         SplitOff::Discarded(descriptor.data_keyspace.clone(), rows)
     } else {
         // Client sessions, locks and other per-group rows have a keyspace of their own.
@@ -117,7 +116,7 @@ pub(in crate::store) fn plan_split(
         };
         let data_keyspace = descriptor.data_keyspace.clone();
         let descriptor =
-            RangeDescriptor::new(data_keyspace, group_keyspace, child_side, child_locks);
+            RangeDescriptor::new(data_keyspace, group_keyspace, child_range, child_locks);
         SplitOff::NewGroup(descriptor, child)
     };
     let group_keyspace = descriptor.group_keyspace.clone();

@@ -21,10 +21,10 @@ pub(in crate::store) fn add_pending_rows(
     keyspace: u32,
     rows: &mut PendingRows,
 ) -> Option<()> {
-    let payload = WriteSetChunk::decode(chunk)?;
-    let lock = txn_locks.prepared.get(&payload.lock_id)?;
+    let chunk = WriteSetChunk::decode(chunk)?;
+    let lock = txn_locks.prepared.get(&chunk.lock_id)?;
     // A split may have moved some of the lock's keys to another group.
-    for item in decode_items(payload.items).filter(|item| lock.find(item.key).is_some()) {
+    for item in decode_items(chunk.items).filter(|item| lock.find(item.key).is_some()) {
         add_written_rows(item, keyspace, rows);
     }
     Some(())
