@@ -122,12 +122,6 @@ struct Writer {
 }
 
 impl Store {
-    /// Lets `native/fuzz` read and forge rows.
-    #[doc(hidden)]
-    pub fn raw_db(&self) -> &rocksdb::DB {
-        &self.database.db
-    }
-
     /// Opens or creates the store in `path`, and loads the session tables of all groups.
     ///
     /// `identity` has 1 to 64 bytes and identifies the cluster and the node. It is written into a
@@ -917,6 +911,12 @@ impl Store {
 
     pub fn is_discarded(&self, group: u32) -> bool {
         self.published.lock().discarded.contains(&group)
+    }
+
+    /// Lets `native/fuzz` read and forge rows.
+    #[doc(hidden)]
+    pub fn raw_db(&self) -> &rocksdb::DB {
+        &self.database.db
     }
 
     /// Fault injection: flips a bit of a key's value, durably and without a log entry. Returns

@@ -28,13 +28,15 @@ use super::outcome::Rejection;
 use crate::command::CostBudgets;
 use crate::store::StoreError;
 
+const MIB: usize = 1024 * 1024;
+
 /// The budget of a record, and also of each command other than a Redis request.
 ///
 /// A command that starts after the record's budget is used up is rejected with `RetryLater`. A
 /// command that exceeds its own budget is rejected with `OverLimit`. The last command may start
 /// just below the record's limit, so a record can cost twice this value, about 30 ms of work.
 /// Only a Redis request with a larger budget can cost more.
-const COST_BYTES_MAX: usize = 64 * 1024 * 1024;
+const COST_BYTES_MAX: usize = 64 * MIB;
 /// The limit on the writes and pages that a Redis request keeps in memory until it ends.
 const RETAINED_BYTES_MAX: usize = 128 * MIB;
 /// The limit on the data that one Redis command, or one library call of a script, may build.
@@ -49,7 +51,7 @@ pub(in crate::store) const RANGE_SCANS_MAX: usize = 64;
 /// Once a record has cost this much, a deleteRange that sets no maximum number of keys is rejected
 /// with `RetryLater`. The shard's reads wait for a whole record, and can run between two large
 /// deletions only if each has its own record.
-const UNLIMITED_DELETION_START_MAX: usize = 8 * 1024 * 1024;
+const UNLIMITED_DELETION_START_MAX: usize = 8 * MIB;
 
 /// Limits on the work of one `Store::execute` call, so that a thread that others wait for is not
 /// busy for long. They reject no command, so they may differ between replicas.
@@ -63,8 +65,6 @@ pub struct CallLimits {
     /// the number of bytes that it is charged.
     redis_busy_above: usize,
 }
-
-const MIB: usize = 1024 * 1024;
 
 impl CallLimits {
     /// For a caller that has a thread to itself.

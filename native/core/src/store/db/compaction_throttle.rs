@@ -13,10 +13,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use rocksdb::CompactionDecision;
 use rocksdb::compaction_filter::CompactionFilter;
 use rocksdb::compaction_filter_factory::{CompactionFilterContext, CompactionFilterFactory};
-use rocksdb::properties::num_files_at_level;
-use rocksdb::{ColumnFamily, CompactionDecision, DB};
 
 /// The bytes of keys and values in one step, about half a millisecond of work.
 const STEP_BYTES: usize = 512 * 1024;
@@ -76,11 +75,4 @@ impl CompactionFilter for ThrottleFilter {
     fn name(&self) -> &CStr {
         c"eraft"
     }
-}
-
-pub(super) fn level0_file_count(db: &DB, family: &ColumnFamily) -> Option<i32> {
-    db.property_value_cf(family, num_files_at_level(0))
-        .ok()??
-        .parse()
-        .ok()
 }

@@ -16,7 +16,7 @@ use rocksdb::{
 use super::backlog::{CompactionLoad, SmoothedBacklog};
 use super::change_log_family::{self, BlobGcSwitch, CHANGE_LOG_FAMILY};
 use super::checksums::ChecksumVerifier;
-use super::compaction_throttle::{CompactionUrgency, level0_file_count};
+use super::compaction_throttle::CompactionUrgency;
 use super::keys::{
     IDENTITY_KEY, METADATA_PREFIX, PREFIX_BYTES, Prefix, RowRange, change_log_page_key,
     change_log_page_range, group_prefix, is_change_log_key, keyspace_begin, keyspace_end,
@@ -578,7 +578,7 @@ impl Database {
     }
 
     /// Returns an integer property of the database or of its default column family.
-    pub(super) fn int_property(&self, name: &rocksdb::properties::PropName) -> u64 {
+    pub(super) fn int_property(&self, name: &properties::PropName) -> u64 {
         self.family_property(self.default_family(), name)
     }
 
@@ -728,6 +728,13 @@ impl Drop for Database {
         self.db.cancel_all_background_work(/* wait */ true);
         self.restrict_permissions();
     }
+}
+
+fn level0_file_count(db: &DB, family: &ColumnFamily) -> Option<i32> {
+    db.property_value_cf(family, properties::num_files_at_level(0))
+        .ok()??
+        .parse()
+        .ok()
 }
 
 fn write_options(no_slowdown: bool) -> WriteOptions {

@@ -20,8 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::timer::NEVER;
-use super::timer::Timer;
+use super::timer::{NEVER, Timer};
 use crate::store::apply::overlay::Overlay;
 
 /// A due time that is always in the past.

@@ -28,11 +28,6 @@ pub(in crate::store) struct RangeDescriptor {
 }
 
 impl RangeDescriptor {
-    /// Returns true if the shard serves `key`, and no cross-shard transaction has locked it.
-    pub fn is_readable(&self, key: &[u8]) -> bool {
-        self.key_range.contains_client_key(key) && !self.txn_locks.is_locked(key)
-    }
-
     pub fn new(
         data_keyspace: Keyspace,
         group_keyspace: Keyspace,
@@ -79,6 +74,11 @@ impl RangeDescriptor {
     pub fn accepts_read<'k>(&self, system: bool, mut keys: impl Iterator<Item = &'k [u8]>) -> bool {
         system == self.key_range.system
             && (self.key_range.has_all_keys() || keys.all(|key| self.key_range.contains(key)))
+    }
+
+    /// Returns true if the shard serves `key`, and no cross-shard transaction has locked it.
+    pub fn is_readable(&self, key: &[u8]) -> bool {
+        self.key_range.contains_client_key(key) && !self.txn_locks.is_locked(key)
     }
 
     pub fn uses_keyspace(&self, keyspace: &Keyspace) -> bool {

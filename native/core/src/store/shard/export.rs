@@ -17,10 +17,6 @@ pub struct Export {
 }
 
 impl Export {
-    pub(in crate::store) fn verify_files(&self) -> Result<(), StoreError> {
-        self.snapshot.database().verify_files()
-    }
-
     pub(in crate::store) fn new(snapshot: ReadSnapshot) -> Export {
         let [group_rows, data_rows, timers, collection_pages] = snapshot.descriptor().row_ranges();
         // The change log's pages are in another column family, so `group_rows` omits them.
@@ -40,6 +36,10 @@ impl Export {
         let (head, _) = tagged_row_range(descriptor.group_keyspace.id(), CHANGE_LOG_HEAD_TAG);
         self.remaining_ranges = vec![collection_pages, timers, data_rows, (group_start, head)];
         self
+    }
+
+    pub(in crate::store) fn verify_files(&self) -> Result<(), StoreError> {
+        self.snapshot.database().verify_files()
     }
 
     pub fn into_snapshot(self) -> ReadSnapshot {
