@@ -9,6 +9,7 @@
 //! The kinds are 0 single, 1 forward, 2 backward, 3 edges, 4 whole, 5 next and 6 sent. Fields that
 //! a kind does not use are zero.
 
+use crate::bytes::{put_u32, put_u64, u32_at, u64_at};
 use crate::command::limits::PAGE_WALK_BYTES;
 
 pub(super) const HINT_WALKS_MAX: usize = 16 * 1024;
@@ -71,9 +72,12 @@ impl Walk {
             Walk::Whole { leaf_bytes } => (4, 0, leaf_bytes, 0),
             Walk::Sent { page } => (6, page, 0, 0),
         };
-        let leaf_bytes = leaf_bytes.min(u32::MAX as usize) as u128;
-        let tail = u128::from(kind) | u128::from(failures) << 8;
-        (u128::from(page) | leaf_bytes << 64 | tail << 96).to_le_bytes()
+        let mut bytes = [0; PAGE_WALK_BYTES];
+        put_u64(&mut bytes, 0, page);
+        put_u32(&mut bytes, 8, leaf_bytes.try_into().unwrap_or(u32::MAX));
+        bytes[12] = kind;
+        bytes[13..15].copy_from_slice(&failures.to_le_bytes());
+        bytes
     }
 }
 
@@ -81,16 +85,16 @@ impl Walk {
 pub fn decode_walks(hint: &[u8]) -> impl Iterator<Item = Walk> {
     let (walks, _) = hint.as_chunks::<PAGE_WALK_BYTES>();
     walks.iter().filter_map(|bytes| {
-        let bits = u128::from_le_bytes(*bytes);
-        let (page, leaf_bytes) = (bits as u64, (bits >> 64) as u32 as usize);
+        let page = u64_at(bytes, 0);
+        let leaf_bytes = u32_at(bytes, 8) as usize;
         let from_page = |kind| Walk::FromPage(PageWalk::new(kind, page, leaf_bytes));
-        Some(match (bits >> 96) as u8 {
+        Some(match bytes[12] {
             0 => from_page(WalkKind::Single),
             1 => from_page(WalkKind::Forward),
             2 => from_page(WalkKind::Backward),
             3 => Walk::Edges {
                 leaf_bytes,
-                failures: (bits >> 104) as u16,
+                failures: u16::from_le_bytes([bytes[13], bytes[14]]),
             },
             4 => Walk::Whole { leaf_bytes },
             5 => from_page(WalkKind::Next),

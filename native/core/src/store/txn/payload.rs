@@ -26,7 +26,7 @@ use eraft_redis::{PAGE_BYTES_MAX, ValueType};
 
 use crate::store::watch::change_log::cause;
 use crate::store::db::keys::is_valid_key;
-use crate::bytes::{split_u32, split_u64, u32_at, u64_at};
+use crate::bytes::{put_u32, put_u64, split_u32, split_u64, u32_at, u64_at};
 use crate::command::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::store::db::value::StoredValue;
 use crate::store::expiry::clock::Expiry;
@@ -45,20 +45,21 @@ pub(in crate::store) struct LockId(pub [u8; 16]);
 
 impl LockId {
     pub fn new(participant: u32, coordinator: u32, revision: u64) -> LockId {
-        LockId(
-            (u128::from(participant) | u128::from(coordinator) << 32 | u128::from(revision) << 64)
-                .to_le_bytes(),
-        )
+        let mut bytes = [0; 16];
+        put_u32(&mut bytes, 0, participant);
+        put_u32(&mut bytes, 4, coordinator);
+        put_u64(&mut bytes, 8, revision);
+        LockId(bytes)
     }
 
     pub(super) fn coordinator(self) -> u32 {
-        (u128::from_le_bytes(self.0) >> 32) as u32
+        u32_at(&self.0, 4)
     }
 
     /// Returns the revision of the prepare command. The locked keys have lower revisions than the
     /// prepare, and the transaction's writes get higher ones.
     pub(super) fn revision(self) -> u64 {
-        (u128::from_le_bytes(self.0) >> 64) as u64
+        u64_at(&self.0, 8)
     }
 }
 
