@@ -174,7 +174,8 @@ impl ApplyState {
             let (keyspaces, parent) = (&mut published.keyspaces, &self.descriptor);
             let (descriptor, split_off) =
                 plan_split(keyspaces, is_known, group, parent, self.applied, split);
-            (self.txn_locks, self.descriptor) = (descriptor.txn_locks.clone(), descriptor);
+            self.txn_locks = descriptor.txn_locks.clone();
+            self.descriptor = descriptor;
             split_off
         });
         put_group_state(batch, group, &self.descriptor, self.applied);

@@ -271,7 +271,8 @@ impl<'a> CommandDispatcher<'a> {
         };
         let has_room = |value: &[u8]| self.results.has_room_for_reply(value.len());
         if !outcome.value().is_none_or(has_room) {
-            (outcome, self.has_refused_reply) = (RedisOutcome::Postponed, true);
+            outcome = RedisOutcome::Postponed;
+            self.has_refused_reply = true;
         } else if let Some(bytes) = stored_bytes_max {
             self.results.store_up_to(bytes);
         }

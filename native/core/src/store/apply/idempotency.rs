@@ -131,7 +131,8 @@ impl IdempotencyTable<'_> {
             deletions += 1;
         }
         if let Some(mut entry) = self.read(&entry_key(request.id))? {
-            let (revision, results) = (u64_at(&entry, 0), entry.split_off(RESULTS_OFFSET));
+            let revision = u64_at(&entry, 0);
+            let results = entry.split_off(RESULTS_OFFSET);
             return Ok(match entry[8..] == *request.request_hash {
                 true => Lookup::Repeat { revision, results },
                 false => Lookup::Reused,

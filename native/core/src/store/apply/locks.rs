@@ -86,8 +86,8 @@ pub(in crate::store) fn execute_lock(
             let expiry = Expiry::Lock(log_time + ttl_ms);
             data.overlay.put(name, revision, value);
             data.overlay.last_write().expiry = expiry;
-            (state.revision_and_expiry, state.holder) =
-                (Some((revision, expiry)), Some(request_id));
+            state.revision_and_expiry = Some((revision, expiry));
+            state.holder = Some(request_id);
             state.waiters.retain(|(waiter, _)| *waiter != request_id);
             Outcome::FencingToken(revision)
         }
@@ -156,9 +156,9 @@ pub(in crate::store) fn load_lock_state(
     })
 }
 
-/// Stores the lock's state in its timer row, which is due when the key or the first waiter
-/// expires. Notifies the first waiter through the change log. If the lock is held, that waiter
-/// then watches the key itself, because an ordinary delete frees the lock without reading its queue.
+/// Stores the lock's state in its timer row, which is due when the key or the first waiter expires.
+/// Notifies the first waiter through the change log. If the lock is held, that waiter then watches
+/// the key itself, because an ordinary delete frees the lock without reading its queue.
 pub(in crate::store) fn save_lock_state(
     data: &mut StagedData<'_>,
     changes: &mut ChangeCapture<'_>,

@@ -200,7 +200,8 @@ impl Outcome<'_> {
             _ => (0, 0),
         };
         let flags = flags | if is_value_omitted { VALUE_OMITTED } else { 0 };
-        let (value_length, operands) = (value.len() as u32, operands.map(u64::cast_signed));
+        let value_length = value.len() as u32;
+        let operands = operands.map(u64::cast_signed);
         CommandResult::new(tag, flags, condition_index, value_length, &operands)
     }
 

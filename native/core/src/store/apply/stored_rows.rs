@@ -85,10 +85,8 @@ impl<'a> StoredRows<'a> {
         if !is_data_key(key) || database.has_injected_damage(key) {
             return Ok(self.get_from(database, key)?.map(StoredRow::FromRocksDb));
         }
-        let (hash, sequence) = (
-            self.row_cache.hash(key),
-            database.db.latest_sequence_number(),
-        );
+        let hash = self.row_cache.hash(key);
+        let sequence = database.db.latest_sequence_number();
         if let Some(cache) = self.row_cache.try_read()
             && let Some(row) = cache.find(key, hash, sequence)
         {

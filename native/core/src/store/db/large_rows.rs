@@ -1,17 +1,17 @@
 //! Key-value separation, which keeps large rows out of the blocks of small ones.
 //!
-//! RocksDB reads whole blocks, and a block ends only after the row that fills it. A small row beside
-//! a large one would therefore cost as much to read as both, which the cost budget cannot charge
-//! (see `apply/cost.rs`). So a large row is stored in two parts. The *body* is the row itself, under
-//! a key whose kind has `BODY_FLAG` set. The row's own key holds a short *reference*:
+//! RocksDB reads whole blocks, and a block ends only after the row that fills it. A small row
+//! beside a large one would therefore cost as much to read as both, which the cost budget cannot
+//! charge (see `apply/cost.rs`). So a large row is stored in two parts. The *body* is the row
+//! itself, under a key whose kind has `BODY_FLAG` set. The row's own key holds a short *reference*:
 //!
 //! ```text
 //! | REFERENCE_MAGIC, 8 bytes | length of the row u32 LE | first 17 bytes of the row |
 //! ```
 //!
 //! RocksDB's blob files would do the same, but its iterators read each blob, and its size estimates
-//! omit them. Bodies are ordinary rows in the order of their keys, so a shard's bodies are one range,
-//! which can be measured, split, deleted and compacted.
+//! omit them. Bodies are ordinary rows in the order of their keys, so a shard's bodies are one
+//! range, which can be measured, split, deleted and compacted.
 //!
 //! SAFETY: separation is invisible above `Database`.
 //! Claim:   a read returns the bytes that were last put.
@@ -84,7 +84,8 @@ pub(in crate::store) fn is_reference(stored: &[u8]) -> bool {
 /// Returns the reference for the row that consists of `header` and `value`, if it is separated.
 #[inline]
 pub(super) fn reference_for(prefix: &Prefix, header: &[u8], value: &[u8]) -> Option<Vec<u8>> {
-    let (length, row) = (header.len() + value.len(), header.iter().chain(value));
+    let length = header.len() + value.len();
+    let row = header.iter().chain(value);
     let looks_like_reference =
         length == REFERENCE_BYTES && row.clone().take(REFERENCE_MAGIC.len()).eq(&REFERENCE_MAGIC);
     debug_invariant!(
@@ -114,8 +115,8 @@ pub(in crate::store) fn body_key(row_key: &[u8]) -> Vec<u8> {
     key
 }
 
-/// Returns the range of the bodies of the rows in `[from, end)`, or `None` if that range extends into
-/// the bodies itself. Both bounds must have the same keyspace id.
+/// Returns the range of the bodies of the rows in `[from, end)`, or `None` if that range extends
+/// into the bodies itself. Both bounds must have the same keyspace id.
 pub(in crate::store) fn body_range(from: &[u8], end: &[u8]) -> Option<RowRange> {
     debug_invariant!(from[..KEYSPACE_ID_BYTES] == end[..KEYSPACE_ID_BYTES]);
     (!is_body_key(end)).then(|| (body_key(from), body_key(end)))
@@ -215,7 +216,8 @@ fn kind_bit(kind: u8) -> u8 {
 
 /// Costs one seek per keyspace, and one per kind that has bodies. Returns `None` after an error.
 fn kinds_with_bodies(db: &DB) -> Option<u8> {
-    let (mut rows, mut kinds) = (db.raw_iterator(), 0);
+    let mut rows = db.raw_iterator();
+    let mut kinds = 0;
     rows.seek_to_first();
     while let Some(key) = rows.key() {
         let mut next = *key.first_chunk::<PREFIX_BYTES>()?;

@@ -40,6 +40,7 @@ impl MassExpiry {
         if self.keys.saturating_sub(self.keys_at_last_check) < KEYS_PER_INTERVAL_MIN {
             self.keys = 0;
         }
-        (self.keys_at_last_check, self.check_at_ms) = (self.keys, now_ms + INTERVAL_MS);
+        self.keys_at_last_check = self.keys;
+        self.check_at_ms = now_ms + INTERVAL_MS;
     }
 }

@@ -35,7 +35,8 @@ pub(in crate::store) fn find_expired_keys(
         ..ExpirySearch::default()
     };
     apply_state.expiry_index.lock().start_sweep(search.time);
-    let (mut scanned_spans, mut outcome) = (Vec::new(), Ok(()));
+    let mut scanned_spans = Vec::new();
+    let mut outcome = Ok(());
     while !search.is_at_limit() && outcome.is_ok() {
         let Some(span) = apply_state.expiry_index.lock().check_out() else {
             break;
@@ -123,7 +124,8 @@ impl ExpirySearch {
             if due <= self.time {
                 self.commands.push(kind::EXPIRE, key, &[]);
             }
-            (count, self.timers_scanned) = (count + 1, self.timers_scanned + 1);
+            count += 1;
+            self.timers_scanned += 1;
         }
         // Merge a span with few timers, none of them due. Such a span was not subdivided above.
         let (_, due) = new_spans[0];

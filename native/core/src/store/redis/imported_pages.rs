@@ -21,6 +21,8 @@ use crate::store::expiry::clock::ExpiryClock;
 use crate::store::txn::cross_shard::KeyOwnership;
 use crate::store::txn::payload::{Content, TxnItem};
 
+/// The leaves that a hint requests for each subtree, if the execution has read nothing yet.
+const SUBTREE_BASE_BYTES: usize = 48 * 1024;
 /// The limit on the leaves that one hint requests around its missing pages.
 const SURROUNDING_BYTES_MAX: usize = 8 * 1024 * 1024;
 
@@ -105,7 +107,7 @@ impl KeyPages {
             .filter(|(_, page)| is_parent(page))
             .map(|(number, _)| number);
         let subtrees: Vec<_> = self.missing.iter().chain(parents).collect();
-        let leaf_bytes = (48 * 1024 + 4 * self.read_bytes / subtrees.len())
+        let leaf_bytes = (SUBTREE_BASE_BYTES + 4 * self.read_bytes / subtrees.len())
             .min(SURROUNDING_BYTES_MAX / subtrees.len());
         let used = self.missing.iter().chain(&self.read);
         let walks = used

@@ -137,8 +137,8 @@ impl PageBuffer {
         self.request_number += 1;
     }
 
-    /// Returns true if this is the first use of the page since `begin_request`. That does not depend
-    /// on whether the page was buffered before.
+    /// Returns true if this is the first use of the page since `begin_request`. That does not
+    /// depend on whether the page was buffered before.
     pub fn mark_used(&mut self, slot: PageSlot) -> bool {
         self.pages[slot.0].last_request.replace(self.request_number) != Some(self.request_number)
     }
@@ -149,10 +149,9 @@ impl PageBuffer {
         let page = &mut self.pages[slot.0];
         if page.bytes.is_none() {
             let row = stored.get(&page.row_key)?;
-            self.added_bytes += page
-                .bytes
-                .insert(row.as_deref().unwrap_or_default().to_vec())
-                .len();
+            let bytes = row.as_deref().unwrap_or_default();
+            self.added_bytes += bytes.len();
+            page.bytes = Some(bytes.to_vec());
         }
         Ok(())
     }
@@ -171,10 +170,8 @@ impl PageBuffer {
     /// Replaces a valid range of a loaded page.
     pub fn splice(&mut self, slot: PageSlot, range: Range<usize>, bytes: &[u8]) {
         let page = self.pages[slot.0].bytes.get_or_insert_default();
-        let (offset, removed) = (
-            range.start,
-            append(&mut self.edit_bytes, &page[range.clone()]),
-        );
+        let offset = range.start;
+        let removed = append(&mut self.edit_bytes, &page[range.clone()]);
         splice(page, range, bytes);
         self.record(slot, bytes, Previous::Part { offset, removed });
     }
@@ -260,12 +257,10 @@ impl PageBuffer {
                 );
             }
         }
-        (
-            self.edits,
-            self.edit_bytes,
-            self.edited_bytes,
-            self.added_bytes,
-        ) = Default::default();
+        self.edits = Vec::new();
+        self.edit_bytes = Vec::new();
+        self.edited_bytes = 0;
+        self.added_bytes = 0;
         let mut changed: Vec<_> = slots
             .iter()
             .map(|slot| slot.0)

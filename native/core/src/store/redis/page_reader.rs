@@ -13,6 +13,9 @@ use crate::store::txn::payload::{Content, ITEMS_BYTES_MAX, TxnItem};
 
 /// The fixed cost of looking up a page, in addition to the lengths of its key and contents.
 const VISIT_COST: usize = 256;
+/// One step may look up this many pages, and more for each page that was sent.
+const FREE_VISITS: usize = 1024;
+const VISITS_PER_SENT_PAGE: usize = 8;
 /// The limit on pending walks plus sent pages, so that a fetch request fits into a command.
 const STATE_WALKS_MAX: usize = 3 * HINT_WALKS_MAX;
 /// The largest collection that `Walk::Whole` sends. That walk replaces all others, so all of its
@@ -28,7 +31,8 @@ pub(in crate::store) struct PageReader<'k> {
 
 impl<'k> PageReader<'k> {
     pub fn start(key: &'k [u8], header: &[u8], hint: &[u8]) -> PageReader<'k> {
-        let (roots, mut pending) = (root_children(header), Vec::new());
+        let roots = root_children(header);
+        let mut pending = Vec::new();
         for hinted in decode_walks(hint).chain(general_walks(0, 0)) {
             let from_roots = |kind, leaf_bytes| {
                 roots
@@ -83,7 +87,8 @@ impl<'k> PageReader<'k> {
         data: &mut StagedData<'_>,
         items: &mut Vec<u8>,
     ) -> Result<Option<Vec<u8>>, StoreError> {
-        let (mut current, mut visits) = (PageWalk::new(WalkKind::Single, 0, 0), 0);
+        let mut current = PageWalk::new(WalkKind::Single, 0, 0);
+        let mut visits = 0;
         while let Some(next) = self.pending.pop() {
             match next.kind {
                 WalkKind::Next if current.leaf_bytes == 0 => continue,
@@ -135,7 +140,7 @@ impl<'k> PageReader<'k> {
 
     /// Walks may overlap, but the work must stay proportional to the read set, which is limited.
     fn is_over_limit(&self, visits: usize) -> bool {
-        visits > 1024 + 8 * self.sent.len()
+        visits > FREE_VISITS + VISITS_PER_SENT_PAGE * self.sent.len()
             || self.pending.len() + self.sent.len() > STATE_WALKS_MAX
     }
 

@@ -12,7 +12,7 @@ use crate::store::read::read_snapshot::ReadSnapshot;
 const WORDS_MAX: usize = 8;
 /// Bounds the time and memory of one query.
 const COST_MAX: usize = 64 * 1024 * 1024;
-const REPLY_BYTES_MAX: usize = 3 * 1024 * 1024;
+const RESULT_BYTES_MAX: usize = 3 * 1024 * 1024;
 
 // The tags of a query's result.
 const REPLY: u8 = 0;
@@ -53,7 +53,7 @@ pub(in crate::store) fn run_query(
     let cost = (collection.cost.min(COST_MAX) as u32).to_le_bytes();
     let mut encoded = [&[REPLY][..], &cost].concat();
     reply.encode(/* resp3 */ false, &mut encoded);
-    if collection.cost > COST_MAX || encoded.len() > REPLY_BYTES_MAX {
+    if collection.cost > COST_MAX || encoded.len() > RESULT_BYTES_MAX {
         encoded = [&[TOO_LARGE][..], &cost].concat();
     }
     match collection.interruption {

@@ -122,7 +122,8 @@ impl<'c> Call<'c> {
         out: &'c mut Vec<u8>,
     ) -> Self {
         let clock = snapshot.applied().clock().at_log_time(reads.log_time);
-        (keys.ttl_time, keys.seed) = (keys.ttl_time.max(clock.ttl_time()), reads.seed);
+        keys.ttl_time = keys.ttl_time.max(clock.ttl_time());
+        keys.seed = reads.seed;
         let start = out.len();
         out.resize(start + RESULT_HEADER_BYTES, 0);
         Call {

@@ -131,7 +131,8 @@ impl Digests {
         let Ok(export) = self.published.snapshot(group).map(Export::new) else {
             return Ok(None);
         };
-        let (applied, steps) = (export.applied(), IncrementalDigest::new(export));
+        let applied = export.applied();
+        let steps = IncrementalDigest::new(export);
         let digest = loop {
             if let Some(digest) = steps.advance()? {
                 break digest;

@@ -41,14 +41,15 @@ fn rebase_expiry_times(
     lock_shift_ms: u64,
     owns_key: impl Fn(&[u8]) -> bool,
 ) -> Result<(), StoreError> {
+    if ttl_shift_ms == 0 && lock_shift_ms == 0 {
+        return Ok(());
+    }
     let prefix = data_prefix(snapshot.descriptor().data_keyspace.id());
     // Find the keys with a TTL through their timer rows.
     let [_, _, timer_rows, _] = snapshot.descriptor().row_ranges();
     let mut timers = snapshot.iterator(timer_rows);
     let mut batch = WriteBatchBuilder::started();
-    while ttl_shift_ms.max(lock_shift_ms) > 0
-        && let Some((key, _)) = timers.next_row()?
-    {
+    while let Some((key, _)) = timers.next_row()? {
         let key = &key[PREFIX_BYTES..];
         // Only the value's expiry time is shifted. The timer row is left unchanged, because a timer
         // that fires early is rescheduled.
@@ -74,12 +75,13 @@ fn rebase_idempotency_keys(
     snapshot: &ReadSnapshot,
     ttl_shift_ms: u64,
 ) -> Result<(), StoreError> {
+    if ttl_shift_ms == 0 {
+        return Ok(());
+    }
     let keyspace = snapshot.descriptor().group_keyspace.id();
     let mut rows = snapshot.iterator(queue_row_range_from(keyspace, 0));
     let mut batch = WriteBatchBuilder::started();
-    while ttl_shift_ms > 0
-        && let Some((key, row)) = rows.next_row()?
-    {
+    while let Some((key, row)) = rows.next_row()? {
         let mut queued = QueuedEntry::parse(row)?;
         queued.expires_at = queued.expires_at.saturating_add(ttl_shift_ms);
         batch.set_row(key, Some(&queued.encode()));

@@ -39,8 +39,9 @@ impl Scrub {
         let Some(damage) = self.damage.clone() else {
             match self.read_forward() {
                 Ok(true) => return Ok(ScrubStep::Intact),
+                Ok(false) => {}
                 Err(error) if error.is_file_damaged() => self.damage = Some(error),
-                unfinished => _ = unfinished?,
+                Err(error) => return Err(error),
             }
             return Ok(ScrubStep::Unfinished);
         };

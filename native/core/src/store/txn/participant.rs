@@ -108,7 +108,8 @@ fn read_requested(
         Some(end) => key_range.covers(item.key, end),
         None => key_range.contains(item.key),
     };
-    let (mut read_set, mut bytes_max) = (ReadSetBuilder::default(), ITEMS_BYTES_MAX);
+    let mut read_set = ReadSetBuilder::default();
+    let mut bytes_max = ITEMS_BYTES_MAX;
     for (request, wanted) in decode_lock_requests(requests).take_while(|(item, _)| is_local(item)) {
         if txn_locks.blocks_item(&request) {
             return Err(Rejection::KeyLocked.into());
@@ -163,7 +164,11 @@ fn read_requested(
 }
 
 /// Returns what a read set says about a key's value. Its expiry is in TTL time, even for a lock.
-fn content_of<'v>(data: &'v StagedData<'_>, key: &[u8], current: &'v CurrentValue<'_>) -> Content<'v> {
+fn content_of<'v>(
+    data: &'v StagedData<'_>,
+    key: &[u8],
+    current: &'v CurrentValue<'_>,
+) -> Content<'v> {
     let Some(stored) = current.stored(data.overlay) else {
         let since = data.absent_keys.since(key);
         return since.map_or(Content::Absent, Content::AbsentSince);

@@ -483,7 +483,8 @@ impl ChangeLog {
             old_head.floor <= head.floor && head.floor <= head.end,
             "the floor must not decrease, or pass the end of the change log"
         );
-        let (prefix, first_page) = (group_prefix(group_keyspace), head.floor / STORED_PAGE_BYTES);
+        let prefix = group_prefix(group_keyspace);
+        let first_page = head.floor / STORED_PAGE_BYTES;
         write_batch.put(
             &prefix,
             &[CHANGE_LOG_HEAD_TAG],
