@@ -17,7 +17,7 @@
 //! flushed index (the applied index that would survive a crash).
 //!
 //! The Raft protocol, its log and the threads belong to other modules. Callers pass in the time;
-//! only compaction throttling reads a clock.
+//! only the pacing of compactions and checksum verifications reads a clock.
 //!
 //! May import: `bytes`, `command`, `redis`, `record`, `generated`, `panics`, `sys`.
 //!

@@ -275,7 +275,7 @@ impl Store {
 
     /// Compactions are normally throttled. This lets them run at full speed while they have a
     /// backlog. It also has them free the space of old change log pages when that is
-    /// due. Call this about once per second. May write to disk.
+    /// due. Call this about once per second, but not after `stop_compactions`. May write to disk.
     pub fn adjust_compactions(&self, now_ms: u64) {
         self.database.adjust_compactions(now_ms);
     }
@@ -285,7 +285,7 @@ impl Store {
         self.database.backlog()
     }
 
-    /// Lists the store's directory.
+    /// Returns the disk space that compactions use and need. Lists the store's directory.
     pub fn compaction_space(&self) -> super::CompactionSpace {
         super::db::status::compaction_space(&self.database)
     }
@@ -312,9 +312,9 @@ impl Store {
     /// calls are serialized.
     ///
     /// A write can fail with a disk error, or with `Busy` if `no_slowdown` is set and it would wait
-    /// for RocksDB or for another writer. Apply batches that are already closed stay closed, and the
-    /// next call for any group retries them first. They cannot be discarded, because their results
-    /// may already have been sent to clients.
+    /// for RocksDB or for another writer. Apply batches that are already closed stay closed, and
+    /// the next call for any group retries them first. They cannot be discarded, because their
+    /// results may already have been sent to clients.
     pub fn write_all(&self, groups: &[u32], no_slowdown: bool) -> Result<(), StoreError> {
         // An install or a removal holds the lock for a whole flush.
         let writer = &mut *match no_slowdown {
@@ -589,7 +589,7 @@ impl Store {
             // A row exported into a Raft snapshot has no keyspace id. Choose the keyspace to which
             // this kind of row belongs.
             let (prefix, suffix) = locate_exported_row(key, data_keyspace, group_keyspace);
-            batch.put(&prefix, suffix, /* value_header */ &[], value);
+            batch.put(&prefix, suffix, /* header */ &[], value);
         }
         self.flusher.count_write(&batch);
         self.database.write_rows(&mut batch)
@@ -890,6 +890,7 @@ impl Store {
         self.database.verify_files()
     }
 
+    /// Call this before dropping the store, to learn when its last reader has finished.
     pub fn begin_close(&self) -> ClosingStore {
         ClosingStore(self.database.clone())
     }
@@ -935,7 +936,7 @@ impl Store {
         }
         *row.last_mut().expect("the value is not empty") ^= 1;
         let mut batch = WriteBatchBuilder::started();
-        batch.put(&prefix, key, /* value_header */ &[], &row);
+        batch.put(&prefix, key, /* header */ &[], &row);
         let visible_from = self.database.db.latest_sequence_number() + u64::from(batch.count());
         self.row_cache
             .record_writes([&[&prefix[..], key].concat()[..]], visible_from);

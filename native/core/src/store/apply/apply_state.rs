@@ -35,7 +35,7 @@ pub(in crate::store) struct ApplyState {
     pub descriptor: Arc<RangeDescriptor>,
     /// The index of the last record in a closed apply batch.
     pub closed_index: u64,
-    /// The *data*: writes to client keys.
+    /// Writes to client keys.
     pub overlay: Overlay,
     /// Writes to timer rows.
     pub timers: Overlay,
@@ -254,7 +254,7 @@ pub struct ApplyStates {
     groups: Mutex<FxHashMap<u32, Arc<SharedGroupState>>>,
     /// The total size of all open apply batches, by which the caller decides when to write them.
     open_bytes: AtomicUsize,
-    /// The groups that cache pages, with the sizes of their caches. The least recently written is first.
+    /// The groups that cache pages, least recently written first, with the sizes of their caches.
     page_caches: Mutex<Vec<(u32, usize)>>,
 }
 
@@ -335,9 +335,9 @@ impl ApplyStates {
         self.open_bytes.fetch_sub(old_bytes, Ordering::Relaxed);
     }
 
-    /// Called when `group` has closed an apply batch. Evicts pages until all caches fit `bytes_max`,
-    /// and returns their size. Each cache may keep an equal share. A group that is locked or has
-    /// an open batch is skipped, and gives up its excess when it closes that batch.
+    /// Called when `group` has closed an apply batch. Evicts pages until all caches fit
+    /// `bytes_max`, and returns their size. Each cache may keep an equal share. A group that is
+    /// locked or has an open batch is skipped, and gives up its excess when it closes that batch.
     pub(in crate::store) fn limit_page_caches(
         &self,
         group: u32,

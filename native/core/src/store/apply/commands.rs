@@ -37,6 +37,7 @@ pub(super) struct CommandDispatcher<'a> {
     pub scripts: &'a mut DiscountedScripts,
     pub has_redis_traffic: &'a mut bool,
     pub group: u32,
+    /// An upper bound of the Unix time at the record, in ms, or zero if none is known.
     pub unix_time: u64,
     /// True once a Redis request of the batch was postponed because its reply had no room.
     pub has_refused_reply: bool,

@@ -145,7 +145,8 @@ impl RangeScanner<'_> {
         mode: ScanMode,
     ) -> Result<Option<Listing>, StoreError> {
         let keys_max_without_limit = self.limits.delete_range_keys_max;
-        let scan_limit = limit.unwrap_or(keys_max_without_limit + 1); // one extra key detects an overflow
+        // One extra key detects an overflow.
+        let scan_limit = limit.unwrap_or(keys_max_without_limit + 1);
         let found = self.scan(data, first, end, scan_limit, mode)?;
         let is_within_limit = limit.is_some() || found.keys.len() <= keys_max_without_limit;
         Ok((is_within_limit && !found.is_over_budget).then_some(found))

@@ -24,7 +24,7 @@ pub(in crate::store) enum Rejection {
     WrongType = 3,
     /// The leader has refused the command, because too few disks have room for it.
     DiskFull = 11,
-    // The remaining reasons concern the steps of two-phase commit.
+    // The reasons below concern the steps of two-phase commit.
     MalformedPayload = 4,
     KeyLocked = 5,
     TooManyLocks = 6,
@@ -122,12 +122,14 @@ pub(in crate::store) enum Outcome<'v> {
     /// Nothing was changed, because the key is absent (touch), the request does not hold the lock
     /// (renew, unlock), or the revision differs (users).
     NoMatch,
+    /// The length of the value after an append.
     Length(usize),
     Counter(i64),
     Deleted {
         key_count: usize,
     },
     FencingToken(u64),
+    /// What a put or delete has replaced.
     Previous(Option<Entry<'v>>),
     /// `shard` is `| cluster id | end key |`.
     ChangeLogEnd {

@@ -95,7 +95,8 @@ impl ResultBuilder {
     }
 
     /// Returns false if a Redis request must be postponed, because its reply of `bytes` would be
-    /// omitted. Only stored results can postpone a request, because every replica must decide alike.
+    /// omitted. Only stored results can postpone a request, because every replica must decide
+    /// alike.
     pub fn has_room_for_reply(&self, bytes: usize) -> bool {
         self.recipient != Recipient::Store || self.fits(bytes)
     }

@@ -21,6 +21,7 @@ pub(super) fn record_term(rows: &mut Overlay, previous: &AppliedPosition, term: 
     }
 }
 
+/// Returns the three numbers of the row's value, or `None` if it is not a valid term row.
 pub(in crate::store) fn term_row_fields(suffix: &[u8], value: &[u8]) -> Option<[u64; 3]> {
     let slot = suffix.strip_prefix(ROW_TAG)?;
     let (last_index, rest) = split_u64(value)?;
@@ -29,8 +30,8 @@ pub(in crate::store) fn term_row_fields(suffix: &[u8], value: &[u8]) -> Option<[
     (slot == [new_term as u8] && rest.is_empty()).then_some([last_index, last_term, new_term])
 }
 
-/// Returns true if a snapshot with this row comes from a log that lacks the entry (`index`, `term`).
-/// That follows from the order of terms, which never decrease along a log.
+/// Returns true if a snapshot with this row comes from a log that lacks the entry (`index`,
+/// `term`). That follows from the order of terms, which never decrease along a log.
 pub fn row_contradicts_entry(key: &[u8], value: &[u8], (index, term): (u64, u64)) -> bool {
     match key
         .strip_prefix(&[KIND_GROUP])

@@ -20,6 +20,7 @@ pub struct RowFilter {
     row_count: u64,
     /// The position of the next selected change, which must follow the last one without a hole.
     change_position: u64,
+    /// The encoded user accounts, once their row has been seen.
     pub users: Option<Vec<u8>>,
 }
 
@@ -36,6 +37,7 @@ impl RowFilter {
 
     /// Passes what remains of the next row to `emit`. Returns false if the row is malformed.
     pub fn add_row(&mut self, key: &[u8], value: &[u8], emit: Emit<'_>) -> bool {
+        // The reader is taken out during the call, because its callback borrows `self`.
         let Some(mut reader) = self.increment.take() else {
             let is_valid = is_valid_row(key, value);
             if is_valid && let Some(client_key) = self.select(key, value) {
@@ -44,6 +46,7 @@ impl RowFilter {
             return is_valid;
         };
         let read = reader.read(key, value, &mut |operation| self.add(operation, emit));
+        // The first row names the predecessor, and is always kept.
         if self.row_count == 0
             && let Some(since) = reader.finish()
         {
@@ -84,7 +87,8 @@ impl RowFilter {
         }
     }
 
-    /// Returns the client's key to which a row of the store belongs, if it is in the range.
+    /// Returns the client's key to which a row of the store belongs, if it is in the range. Saves
+    /// the row of the user accounts in `users`.
     fn select(&mut self, store_key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
         let client_key = match store_key {
             [KIND_DATA | KIND_TIMER, key @ ..] => key.to_vec(),

@@ -92,6 +92,7 @@ impl<'s> BackupReplay<'s> {
     }
 
     fn read(&mut self, prefix: &Prefix, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        // The row may still be in the batch.
         self.write()?;
         self.database.row(prefix, key)
     }
@@ -135,7 +136,7 @@ impl<'s> BackupReplay<'s> {
     fn set_row(&mut self, key: &[u8], row: Option<&[u8]>) {
         let (prefix, suffix) = locate_exported_row(key, self.data_keyspace, self.group_keyspace);
         match row {
-            Some(row) => self.batch.put(&prefix, suffix, /* value_header */ &[], row),
+            Some(row) => self.batch.put(&prefix, suffix, /* header */ &[], row),
             None => self.batch.delete(&prefix, suffix),
         }
     }
@@ -163,6 +164,7 @@ impl<'s> BackupReplay<'s> {
             }
             _ => self.batch.delete(&data, key),
         }
+        // A put without a TTL may leave a stale timer, as it does when it is executed.
         if let Some(due) = clock.deadline(expiry) {
             let timer = Timer::at(due);
             self.batch.put_timer(self.data_keyspace, key, timer);

@@ -3,7 +3,9 @@
 
 use crate::bytes::u64_at;
 use crate::command::limits::{REPLY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::store::db::keys::{KIND_DATA, KIND_GROUP, KIND_PAGE, KIND_TIMER, USERS_KEY, is_valid_key, split_page_key};
+use crate::store::db::keys::{
+    KIND_DATA, KIND_GROUP, KIND_PAGE, KIND_TIMER, USERS_KEY, is_valid_key, split_page_key,
+};
 use crate::store::redis::page_buffer::PageEdit;
 use crate::store::shard::replace::is_valid_row;
 use crate::store::watch::change_log::{CHANGE_HEADER_BYTES, Change, ChangeKind};
@@ -156,7 +158,7 @@ impl IncrementReader {
 }
 
 /// Returns true for the rows that incremental backups keep up to date: data, timers, pages, users
-/// and the idempotency table.
+/// and the idempotency table, whose keys all begin with "i".
 pub(super) fn is_tracked(store_key: &[u8]) -> bool {
     match store_key {
         [KIND_DATA | KIND_TIMER | KIND_PAGE, ..] | [KIND_GROUP, b'i', ..] => true,

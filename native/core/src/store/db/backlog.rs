@@ -17,7 +17,8 @@ pub(super) const L0_STOP_TRIGGER: i32 = 56;
 const L0_FILES: Range<u64> = 13..36;
 
 /// A large store has more levels, and so more bytes await compaction while it keeps up. The backlog
-/// starts at half of the store's size, within these bounds, and is 1 at `PENDING_FACTOR` times that.
+/// starts at half of the store's size, within these bounds, and is 1 at `PENDING_FACTOR` times
+/// that.
 const PENDING_START_BYTES: Range<u64> = 2 * GIB..32 * GIB;
 const PENDING_FACTOR: u64 = 4;
 /// The pending bytes at which RocksDB slows writes down. It stops them at twice as many.
@@ -60,6 +61,7 @@ impl SmoothedBacklog {
         let elapsed_ms = now_ms.saturating_sub(std::mem::replace(&mut self.updated_at_ms, now_ms));
         let weight = 1.0 - (-(elapsed_ms as f64) / SMOOTHING_MS).exp();
         self.value += weight * (backlog - self.value);
+        // The average alone would never reach zero, and writes would stay paced.
         if backlog == 0.0 && self.value < 0.01 {
             self.value = 0.0;
         }

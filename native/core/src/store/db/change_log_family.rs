@@ -5,9 +5,9 @@
 //! with their tombstones without reading the pages, and RocksDB deletes a blob file when its last
 //! page is gone.
 //!
-//! A blob file has pages of all groups, so a few pages of a quiet group can keep it alive. RocksDB's
-//! blob garbage collection moves such pages, but would do so in every compaction. It is enabled
-//! only while half of the bytes are garbage, so it copies no more than it frees.
+//! A blob file has pages of all groups, so a few pages of a quiet group can keep it alive.
+//! RocksDB's blob garbage collection moves such pages, but would do so in every compaction. It is
+//! enabled only while half of the bytes are garbage, so it copies no more than it frees.
 //!
 //! SAFETY: the pages always match the rest of the state.
 //! Claim:   a reader, and a store that is reopened after a crash, see both column families as of

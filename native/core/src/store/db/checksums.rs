@@ -13,7 +13,8 @@ use crate::store::error::{StoreError, classify};
 
 /// A larger store is skipped, because the verification cannot be paced or interrupted.
 const STORE_BYTES_MAX: u64 = 512 * 1024 * 1024;
-/// The check of every shard asks for a verification. One counts for this many times its duration.
+/// The consistency check of each shard asks for a verification of the whole store. After one has
+/// started, further requests are skipped for this many times its duration.
 const PAUSE_FACTOR: u32 = 20;
 
 #[derive(Default)]

@@ -32,6 +32,7 @@ use crate::sys::{FileSystem, Quota, RealFileSystem};
 
 /// The format version of keys and values. See docs/internals/log-format.md.
 pub const FORMAT_VERSION: u32 = 13;
+/// A store up to this size may be kept in the block cache (see `adjust_prepopulation`).
 const SMALL_STORE_BYTES: u64 = 128 * 1024 * 1024;
 /// An upper estimate of the bytes that a flush writes in addition to keys and values.
 const FLUSH_OVERHEAD_BYTES: u64 = 256 * 1024;
@@ -45,6 +46,7 @@ const AMPLE_SPACE_FILES: u64 = 168;
 const MEMORY_L0_FILES_MAX: i32 = 4;
 /// The number of point tombstones that accompany the range tombstone of a whole change log.
 const DUMMY_PAGE_DELETIONS: u64 = 64;
+/// The size at which `write_rows_if_full` writes a batch.
 const FULL_BATCH_BYTES: usize = 1024 * 1024;
 
 pub(in crate::store) struct Database {
@@ -62,7 +64,7 @@ pub(in crate::store) struct Database {
     quota: Quota,
     block_cache: Cache,
     block_cache_bytes: usize,
-    /// The last result of `adjust_prepopulation`.
+    /// The value of RocksDB's option `prepopulate_block_cache`.
     prepopulation: Mutex<&'static str>,
     /// True once a Redis client has written to the store since it was opened.
     pub has_redis_traffic: AtomicBool,
@@ -99,7 +101,7 @@ impl Database {
         if let Some(disk) = &options.memory_disk {
             disk.check_damage(|damage| *damage == InjectedDamage::Manifest)?;
         } else {
-            // if this fails, opening RocksDB below reports the error
+            // If this fails, opening RocksDB below reports the error.
             let _ = RealFileSystem.create_dir(path);
             // Opening for writing replaces the manifest and adds missing column families. The
             // version of eraft that wrote a refused store might then be unable to read it.
@@ -240,8 +242,8 @@ impl Database {
         Ok(())
     }
 
-    /// Returns the keys of the rows whose bodies `batch` makes obsolete. Nothing else may be written
-    /// between this call and the batch.
+    /// Returns the keys of the rows whose bodies `batch` makes obsolete. Nothing else may be
+    /// written between this call and the batch.
     pub fn replaced_large_rows<'b>(
         &self,
         batch: &'b WriteBatchBuilder,
@@ -373,9 +375,9 @@ impl Database {
 
     /// Fails while a background error has stopped RocksDB, which only a write reveals.
     ///
-    /// Check this before requesting any background work. RocksDB recovers from a full disk only once
-    /// none is queued, and a flush that is requested meanwhile stays queued for a second. Retries
-    /// would therefore prevent the recovery.
+    /// Check this before requesting any background work. RocksDB recovers from a full disk only
+    /// once none is queued, and a flush that is requested meanwhile stays queued for a second.
+    /// Retries would therefore prevent the recovery.
     pub(super) fn check_not_stopped(&self) -> Result<(), StoreError> {
         match self.write(WriteBatch::default(), /* no_slowdown */ true) {
             Err(StoreError::Busy) => Ok(()),
@@ -427,7 +429,8 @@ impl Database {
     }
 
     /// A small store stays in the block cache. In a larger one, the output of compactions is mostly
-    /// old data, and caching every flush stalls a bulk load, so that is done only for Redis clients.
+    /// old data, and caching every flush stalls a bulk load, so that is done only for Redis
+    /// clients.
     fn adjust_prepopulation(&self, store_bytes: u64) {
         // The factor allows for the compression of the files.
         let is_small = store_bytes <= SMALL_STORE_BYTES.min(self.block_cache_bytes as u64 / 2);
@@ -623,7 +626,8 @@ impl Database {
         Ok(is_large || (had_pages && change_log_family::blob_bytes(&self.db) >= RECLAIM_BYTES_MIN))
     }
 
-    /// Adds the dummy deletions of `delete_rows` to `batch` and returns true, if the range is large.
+    /// Adds the dummy deletions of `delete_rows` to `batch` and returns true, if the range is
+    /// large.
     fn delete_dummy_keys(&self, begin: &[u8], end: &[u8], batch: &mut WriteBatchBuilder) -> bool {
         let prefix = begin.first_chunk().expect("every row key has a prefix");
         let dummy_keys = (0..DELETIONS_WINDOW as u32).map(|n| [begin, &n.to_be_bytes()].concat());

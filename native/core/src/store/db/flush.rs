@@ -57,7 +57,6 @@ impl Flusher {
     /// Updates the flushed indexes after flushes that RocksDB started itself. May read from disk,
     /// so do not call it on the Node.js event loop thread.
     pub fn reload_flushed_indexes_if_stale(&self) -> Result<(), StoreError> {
-        // RocksDB's super version number changes with each flush.
         let version = self.database.super_version();
         if version == self.checked_super_version.load(Ordering::Relaxed) {
             return Ok(());

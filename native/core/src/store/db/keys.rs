@@ -5,8 +5,8 @@
 //! and also a group's old state from the snapshot that replaces it.
 //!
 //! The *kind* byte that follows says what the row holds: metadata of the store, the bookkeeping of
-//! one group, a client's data, or a *timer* that schedules the expiry of a client's key. Times are
-//! those of the group's replicated clocks (see `expiry/clock.rs`).
+//! one group, a client's data, a *timer* that schedules its expiry, or a page of a collection.
+//! Times are those of the group's replicated clocks (see `expiry/clock.rs`).
 //!
 //! ```text
 //! key    | keyspace id u32 BE | kind u8 | suffix …
@@ -103,7 +103,7 @@ pub(in crate::store) const fn timer_prefix(keyspace: u32) -> Prefix {
 
 /// Returns the local prefix and the suffix for a row that was received in a Raft snapshot. Keyspace
 /// ids differ between nodes, so `exported_key` has none. A group has two keyspaces:
-/// `group_keyspace` for its bookkeeping, and `data_keyspace` for data and timers.
+/// `group_keyspace` for its bookkeeping, and `data_keyspace` for data, timers and pages.
 pub(in crate::store) fn locate_exported_row(
     exported_key: &[u8],
     data_keyspace: u32,
@@ -131,7 +131,7 @@ pub(in crate::store) fn metadata_row_range() -> RowRange {
     row_range(0, KIND_METADATA, &[], &[])
 }
 
-/// Returns the range of a group's sessions, change log, transaction locks and users row.
+/// Returns the range of a group's own rows, such as its sessions and transaction locks.
 pub(in crate::store) fn group_row_range(group_keyspace: u32) -> RowRange {
     row_range(group_keyspace, KIND_GROUP, &[], &[])
 }

@@ -33,6 +33,7 @@ impl MassExpiry {
         (self.keys, self.keys_at_last_check) = (0, 0);
     }
 
+    /// Once per interval, ends the mass expiry if too few keys have expired since the last check.
     pub fn end_if_slow(&mut self, now_ms: u64) {
         if now_ms < self.check_at_ms {
             return;

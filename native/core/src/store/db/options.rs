@@ -30,7 +30,8 @@ pub(in crate::store) const DELETIONS_WINDOW: usize = 8 * 1024;
 /// The number of tombstones in one window that triggers the compaction.
 const DELETIONS_IN_WINDOW: usize = 6 * 1024;
 
-/// Only for a small store. In a large one, it would only postpone the work.
+/// How long RocksDB waits before it rewrites a file that has no older file below it. This applies
+/// only to a small store; in a large one, it would just postpone the work.
 pub(super) const BOTTOMMOST_DELAY_SECONDS: u32 = 600;
 
 /// The partition size of a table file's index and filter.
@@ -93,8 +94,8 @@ pub struct StoreOptions {
     pub compaction_threads: u64,
     /// The in-memory disk to use, or `None` for real files.
     pub memory_disk: Option<MemoryDisk>,
-    /// The seed for the ids of the snapshots that scans pin. It must be random for each start, so
-    /// that an id from another node or an earlier start does not match a snapshot here.
+    /// The seed for the ids of the snapshots that scans pin, and for the `RowCache`. It must be
+    /// random for each start, so that no id from another node or an earlier start matches here.
     pub snapshot_id_seed: u64,
     /// False for a damaged store. See `Store::stop_compactions`.
     pub compacts: bool,
@@ -226,7 +227,8 @@ impl StoreOptions {
         let mut options = Options::default();
         self.configure_write_buffers(&mut options);
         options.set_disable_auto_compactions(self.memory_disk.is_some() || !self.compacts);
-        // Level-0 files accumulate here too while the default family occupies all compaction threads.
+        // Level-0 files accumulate here too while the default family occupies all compaction
+        // threads.
         options.set_level_zero_slowdown_writes_trigger(L0_SLOWDOWN_TRIGGER);
         options.set_level_zero_stop_writes_trigger(L0_STOP_TRIGGER);
         options.set_block_based_table_factory(table_options);
@@ -321,14 +323,14 @@ impl StoreOptions {
 }
 
 fn limit_info_log_and_manifest(options: &mut Options) {
-        // RocksDB's own log file: errors and warnings, two files of at most 4 MiB; no periodic
-        // statistics.
-        options.set_log_level(LogLevel::Warn);
-        options.set_keep_log_file_num(2);
-        options.set_max_log_file_size(4 * MIB as usize);
-        options.set_stats_dump_period_sec(0);
-        options.set_stats_persist_period_sec(0);
-        // Each flush and compaction extends the manifest, by default to 1 GiB, which a start must
-        // replay. RocksDB raises this limit to six times the size of a rewritten manifest.
-        options.set_max_manifest_file_size(4 * MIB as usize);
+    // RocksDB's own log file: errors and warnings, two files of at most 4 MiB; no periodic
+    // statistics.
+    options.set_log_level(LogLevel::Warn);
+    options.set_keep_log_file_num(2);
+    options.set_max_log_file_size(4 * MIB as usize);
+    options.set_stats_dump_period_sec(0);
+    options.set_stats_persist_period_sec(0);
+    // Each flush and compaction extends the manifest, by default to 1 GiB, which a start must
+    // replay. RocksDB raises this limit to six times the size of a rewritten manifest.
+    options.set_max_manifest_file_size(4 * MIB as usize);
 }

@@ -116,7 +116,7 @@ impl RowCache {
 
     /// Returns a token for a key that is absent in the snapshot at `sequence`. A client compares
     /// two tokens to learn whether the key was written between two reads. Only the write stamps can
-    /// tell, because an absent key has no row. Returns zero if the stamp is newer than the
+    /// tell, because an absent key has no row. Returns `None` if the stamp is newer than the
     /// snapshot, and so says nothing about it.
     ///
     /// SAFETY: equal tokens rule out that the key was created and deleted between two reads.
@@ -129,8 +129,7 @@ impl RowCache {
     /// Assumes: installing a Raft snapshot, whose writes are not stamped, uses a new keyspace id.
     /// Tested:  test/unit/scenarios/shards/get-many.test.ts
     pub fn absence_token(&self, row_key: &[u8], sequence: u64) -> Option<u64> {
-        let last_write =
-            stamp_of(&self.write_stamps, self.hash(row_key)).load(Ordering::Acquire);
+        let last_write = stamp_of(&self.write_stamps, self.hash(row_key)).load(Ordering::Acquire);
         if last_write > sequence {
             return None;
         }
@@ -347,7 +346,7 @@ fn prefetch_line<T>(value: &T) {
     unsafe {
         std::arch::asm!("prfm pldl1keep, [{}]", in(reg) address, options(nostack, readonly, preserves_flags))
     }
-    _ = address;
+    _ = address; // unused on other architectures
 }
 
 /// The other half of the hash selects the bucket.

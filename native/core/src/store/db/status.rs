@@ -33,7 +33,7 @@ pub struct CompactionSpace {
     pub used_bytes: u64,
     /// What the next compaction of level 0 may write. It grows while compactions fall behind.
     pub needed_bytes: u64,
-    /// `used_bytes` does not show this, because it also counts files that await deletion.
+    /// True while a compaction runs. `used_bytes` may be above zero without one.
     pub is_running: bool,
 }
 

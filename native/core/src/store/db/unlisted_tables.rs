@@ -31,7 +31,7 @@ pub fn unlink(store: &Path, links: Vec<PathBuf>) {
     let _ = fs::remove_dir(store.join(DIR));
 }
 
-/// Keeps only the tables that RocksDB has deleted.
+/// Removes the links of the tables that the store still has, and keeps those of deleted ones.
 pub fn keep_deleted(store: &Path) {
     let dir = store.join(DIR);
     for table in tables_in(&dir) {

@@ -48,7 +48,7 @@ pub(in crate::store) struct WriteBatchBuilder {
     sort_order: Vec<SortEntry>,
     /// The positions in `bytes` of the full RocksDB keys that `add_overlay` and `set_page` put.
     put_keys: Vec<Range<usize>>,
-    /// The positions in `deleted_key_bytes` of the full RocksDB keys that `add_overlay` deleted.
+    /// The positions in `deleted_key_bytes` of the full RocksDB keys that `deleted_keys` returns.
     deleted_keys: Vec<Range<usize>>,
     /// A key that a range tombstone deletes has no record in `bytes`, so deleted keys are copied.
     deleted_key_bytes: Vec<u8>,
@@ -100,8 +100,8 @@ impl WriteBatchBuilder {
         self.deletions
     }
 
-    /// Returns the full RocksDB keys that `add_overlay` and `set_page` added, so that the caller can
-    /// evict them from its read cache.
+    /// Returns the full RocksDB keys that `add_overlay` and `set_page` added, so that the caller
+    /// can invalidate them in the `RowCache`.
     pub fn overlay_keys(&self) -> impl Iterator<Item = &[u8]> {
         self.put_keys().chain(self.deleted_keys())
     }

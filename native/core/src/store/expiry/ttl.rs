@@ -51,7 +51,6 @@ pub(in crate::store) fn expire(
     }
     data.budget.check()?;
     if txn_locks.is_locked(key) {
-        // A cross-shard transaction is using the key.
         postpone_timer(data, key)?;
     } else {
         // Any key may be a distributed lock. An ordinary key is one without a holder or waiters.

@@ -79,7 +79,7 @@ impl CrossShardSnapshots {
         let by_id = self.by_id.lock();
         let (_, snapshot) = by_id
             .get(&snapshot_id)?
-            .range(..=(false, key.to_vec()))
+            .range(..=(/* system */ false, key.to_vec()))
             .next_back()?;
         Some(snapshot.clone())
     }

@@ -139,10 +139,7 @@ impl PointReader {
             && let Some(cache) = self.row_cache.try_read()
         {
             let mut row_key = row_key(snapshot.descriptor(), &[]);
-            let hash = |key| {
-                self.row_cache
-                    .hash(replace_client_key(&mut row_key, key))
-            };
+            let hash = |key| self.row_cache.hash(replace_client_key(&mut row_key, key));
             cache.prefetch(
                 &request
                     .keys()
@@ -159,7 +156,7 @@ impl PointReader {
     }
 
     /// Returns true if the group serves all keys of the request, and none is locked or expires by
-    /// the condition's horizon. No key of the group may expire before `earliest_expiry`. Does no
+    /// the condition's horizon. `earliest_expiry` comes from `Store::earliest_expiry`. Does no
     /// I/O, and returns false if it cannot tell.
     pub fn is_readable_under_lease(
         &self,
@@ -387,12 +384,7 @@ fn read_from_disk(
         let mut found = if let [key] = &row_keys[..] {
             vec![db.get_pinned_opt(key, options)]
         } else {
-            db.batched_multi_get_cf_opt(
-                family,
-                &row_keys,
-                /* sorted_input */ false,
-                options,
-            )
+            db.batched_multi_get_cf_opt(family, &row_keys, /* sorted_input */ false, options)
         }
         .into_iter()
         .zip(&row_keys);
@@ -461,10 +453,8 @@ impl<'o> ReadResponse<'o> {
     /// the client knows that the key stayed absent in between.
     fn absence_token(&self, key: &[u8]) -> Option<u64> {
         let descriptor = self.snapshot.descriptor();
-        self.token_source?.absence_token(
-            &row_key(descriptor, key),
-            self.snapshot.sequence_number(),
-        )
+        self.token_source?
+            .absence_token(&row_key(descriptor, key), self.snapshot.sequence_number())
     }
 
     /// Adds the entry for the next key, given its row in RocksDB. Returns the written entry, or

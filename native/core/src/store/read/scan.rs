@@ -71,7 +71,7 @@ impl Scanner {
         let page = read_page(&snapshot, &request);
         let has_more = page.as_ref().is_ok_and(|(_, has_more)| *has_more);
         // Release the snapshot after its last page. Also release it if its first page failed,
-        // because the client never learns the id. A view of several shards stays open, because
+        // because the client never learns the id. A cross-shard snapshot stays open, because
         // `release` does not know its id.
         if let Some(id) = id
             && !has_more
@@ -188,7 +188,7 @@ fn body_of<'s>(
     is_reference(stored).then(read).transpose()
 }
 
-/// Reads the whole event log, whose size is bounded. The revision of an entry is its event's id.
+/// Reads the whole event log, whose size is bounded. Each value begins with its event's id.
 fn event_page(snapshot: &ReadSnapshot) -> Result<ScanPageWriter, StoreError> {
     let mut page = ScanPageWriter::default();
     let mut rows = snapshot.iterator(event_row_range(snapshot.descriptor().group_keyspace.id()));
@@ -264,36 +264,35 @@ fn read_entries(
         .without_bodies();
     while let Some((row_key, row)) = entries.next_row()? {
         // Skip the keys that have expired by the time of the last applied log entry.
-        let stored =
-            StoredValue::parse_if_live(RowHead::of(row).bytes, clock)?
-                .filter(|stored| !(request.skip_locks && stored.expiry.is_lock()))
-                .filter(|stored| !(request.skip_collections && stored.is_collection()));
+        let stored = StoredValue::parse_if_live(RowHead::of(row).bytes, clock)?
+            .filter(|stored| !(request.skip_locks && stored.expiry.is_lock()))
+            .filter(|stored| !(request.skip_collections && stored.is_collection()));
         let Some(stored) = stored else { continue };
-            let key = &row_key[PREFIX_BYTES..];
-            let body = match request.keys_only || page.count() == request.limit {
-                true => None,
-                false => body_of(snapshot, row_key, row, snapshot.disk_options())?,
-            };
-            let stored = body.as_deref().map_or(Ok(stored), StoredValue::parse)?;
-            let reply;
-            let mut entry = stored.for_client(clock, request.keys_only);
-            let runs_query = stored.is_collection() && page.count() == 0 && !request.keys_only;
-            if runs_query && let ScanOutput::Query(query) = request.output {
-                reply = run_query(snapshot, key, query)?;
-                entry.bytes = &reply;
+        let key = &row_key[PREFIX_BYTES..];
+        let body = match request.keys_only || page.count() == request.limit {
+            true => None,
+            false => body_of(snapshot, row_key, row, snapshot.disk_options())?,
+        };
+        let stored = body.as_deref().map_or(Ok(stored), StoredValue::parse)?;
+        let reply;
+        let mut entry = stored.for_client(clock, request.keys_only);
+        let runs_query = stored.is_collection() && page.count() == 0 && !request.keys_only;
+        if runs_query && let ScanOutput::Query(query) = request.output {
+            reply = run_query(snapshot, key, query)?;
+            entry.bytes = &reply;
+        }
+        let bytes = key.len() + entry.bytes.len() + expiry_bytes(entry.expires_at);
+        // The first entry is always accepted, so that the scan makes progress.
+        let fits = page.bytes_with_entry(bytes) <= page_bytes || page.count() == 0;
+        if page.count() == request.limit || !fits {
+            // This page covers the part of the range that was scanned before `key`.
+            match request.reverse {
+                true => check_unlocked(snapshot, request, key, request.end)?,
+                false => check_unlocked(snapshot, request, request.first, key)?,
             }
-            let bytes = key.len() + entry.bytes.len() + expiry_bytes(entry.expires_at);
-            // The first entry is always accepted, so that the scan makes progress.
-            let fits = page.bytes_with_entry(bytes) <= page_bytes || page.count() == 0;
-            if page.count() == request.limit || !fits {
-                // This page covers the part of the range that was scanned before `key`.
-                match request.reverse {
-                    true => check_unlocked(snapshot, request, key, request.end)?,
-                    false => check_unlocked(snapshot, request, request.first, key)?,
-                }
-                return Ok((page, true));
-            }
-            page.push(key, entry);
+            return Ok((page, true));
+        }
+        page.push(key, entry);
     }
     check_unlocked(snapshot, request, request.first, request.end)?;
     Ok((page, false))
@@ -301,21 +300,26 @@ fn read_entries(
 
 /// A cross-shard transaction may have committed a write that has not reached its locked key yet.
 /// Fails with `KeyLocked` if the page that covers `[first, end)` could miss such a write.
-fn check_unlocked(snapshot: &ReadSnapshot, request: &ParsedScan<'_>, first: &[u8], end: &[u8]) -> Result<(), StoreError> {
+fn check_unlocked(
+    snapshot: &ReadSnapshot,
+    request: &ParsedScan<'_>,
+    first: &[u8],
+    end: &[u8],
+) -> Result<(), StoreError> {
     let txn_locks = &snapshot.descriptor().txn_locks;
-        let is_blocked = match request.source {
-            // Check only this page's keys, and only locks that could hide a write up to the
-            // revision that the client must see.
-            ScanSource::Current => txn_locks.blocks_range(first, end, request.blocking_locks),
-            // All pages must show one point in time, so any lock in the whole range blocks the
-            // first page.
-            ScanSource::NewSnapshot => {
-                txn_locks.blocks_range(request.first, request.end, BlockingLocks::All)
-            }
-            // A snapshot that is already open needs no further check.
-            ScanSource::Snapshot { .. } => false,
-        };
-        (!is_blocked).then_some(()).ok_or(StoreError::KeyLocked)
+    let is_blocked = match request.source {
+        // Check only this page's keys, and only locks that could hide a write up to the
+        // revision that the client must see.
+        ScanSource::Current => txn_locks.blocks_range(first, end, request.blocking_locks),
+        // All pages must show one point in time, so any lock in the whole range blocks the
+        // first page.
+        ScanSource::NewSnapshot => {
+            txn_locks.blocks_range(request.first, request.end, BlockingLocks::All)
+        }
+        // A snapshot that is already open needs no further check.
+        ScanSource::Snapshot { .. } => false,
+    };
+    (!is_blocked).then_some(()).ok_or(StoreError::KeyLocked)
 }
 
 /// Answers a scan that asks for one of the group's own rows. The page is empty if there is no row.

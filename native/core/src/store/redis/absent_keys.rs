@@ -85,6 +85,7 @@ impl AbsentKeys {
     /// Returns the revision since which `key` is known to have been absent.
     pub fn since(&self, key: &[u8]) -> Option<u64> {
         let prefix = id_prefix(key);
+        // Returns before computing the SHA-256 if no registered key has this CRC.
         self.by_id.range(prefix..=prefix | DIGEST_MASK).next()?;
         Some(self.by_id.get(&id_of(key))?.since)
     }

@@ -29,6 +29,8 @@ pub(in crate::store) struct Discovery {
 }
 
 impl Discovery {
+    /// Skips a repetition of the last key. The cheap test also skips a suffix of it, which at worst
+    /// costs another execution: a shard that lacks the key reports it as missing.
     #[inline]
     pub fn add_used(&mut self, key: &[u8]) {
         if self.used_keys.len() < USED_KEYS_BYTES_MAX && !self.used_keys.ends_with(key) {
@@ -55,6 +57,7 @@ impl Discovery {
         for command in sub_commands {
             if let Action::Uses { page_hint, .. } = command.action {
                 let hint = declared.entry(command.key).or_default();
+                // Any hint sorts after the empty one.
                 *hint = page_hint.max(hint);
             }
         }

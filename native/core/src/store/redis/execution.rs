@@ -24,7 +24,6 @@ use super::page_buffer::{PageSlot, SLOT_OVERHEAD_BYTES};
 use super::payload::{called_script, redis_commands};
 use super::script_clock::ScriptClock;
 use super::scripts::{CalledScripts, DiscountedScripts};
-use crate::store::db::keys::is_valid_key;
 use crate::bytes::{list_items, put_u32, u64_at};
 use crate::command::limits::REDIS_BYTES_MAX;
 use crate::command::{Action, BlockingLocks, Command, Commands, RedisRequest};
@@ -33,6 +32,7 @@ use crate::store::apply::cost::RANGE_SCANS_MAX;
 use crate::store::apply::delete_range::{RangeScanner, ScanMode};
 use crate::store::apply::outcome::{Executed, RedisOutcome, Rejection};
 use crate::store::apply::staged_data::{DataSavepoint, StagedData};
+use crate::store::db::keys::is_valid_key;
 use crate::store::expiry::clock::Expiry;
 use crate::store::shard::key_range::prefix_end;
 use crate::store::txn::cross_shard::KeyOwnership;
@@ -54,6 +54,7 @@ const PREFIXES_MAX: usize = 64;
 const SEED_INCREMENT: u64 = 0x9e37_79b9_7f4a_7c15;
 /// The memory of an edit of a page, in the undo list and the change log, without its data.
 const EDIT_BYTES: usize = 96;
+/// The guess of `estimate_redis_cost` for a command that is not a script.
 const TYPICAL_COMMAND_COST: usize = 8 * 1024;
 /// A little more than the cost of a job queue's script.
 const TYPICAL_SCRIPT_COST: usize = 128 * 1024;
@@ -247,6 +248,7 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
         })
     }
 
+    /// Runs `action`. If it fails, saves the error in `store_error` and aborts the request.
     fn with_data<T>(
         &mut self,
         action: impl FnOnce(&mut StagedData<'a>) -> Result<T, StoreError>,
@@ -338,8 +340,8 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
     }
 }
 
-/// Compares each watched key with its stamp from the time of the WATCH. A key that cannot be read,
-/// or no longer has a stamp, counts as changed.
+/// Compares each watched key with its token from the time of the WATCH. A key that cannot be read,
+/// or no longer has a token, counts as changed.
 fn has_watched_key_changed(request: &mut Request<'_>, sub_commands: Commands<'_>) -> bool {
     let mut has_changed = false;
     for Command { key, action, .. } in sub_commands {
@@ -442,8 +444,7 @@ impl KeyAccess for RedisExecutor<'_, '_> {
         let key_range = self.data.key_range;
         // Abort unless this shard has all keys with the prefix.
         if key_range.system || !key_range.covers(prefix, &end) {
-            let is_in_other_shard = is_valid_key(prefix)
-                && !key_range.contains_client_key(prefix);
+            let is_in_other_shard = is_valid_key(prefix) && !key_range.contains_client_key(prefix);
             // If the prefix itself belongs to another shard, report it, so that the request is
             // retried there.
             if is_in_other_shard {
@@ -451,6 +452,7 @@ impl KeyAccess for RedisExecutor<'_, '_> {
             }
             return Err(CROSS_SHARD_LISTING);
         }
+        // Aborts if the budget is already used up.
         self.charge(0)?;
         self.listing_count += 1;
         if self.listing_count > RANGE_SCANS_MAX {

@@ -30,6 +30,7 @@ pub(in crate::store) struct PageReader<'k> {
 }
 
 impl<'k> PageReader<'k> {
+    /// Turns `hint` into walks from pages of the collection that has this `header`.
     pub fn start(key: &'k [u8], header: &[u8], hint: &[u8]) -> PageReader<'k> {
         let roots = root_children(header);
         let mut pending = Vec::new();
@@ -87,6 +88,7 @@ impl<'k> PageReader<'k> {
         data: &mut StagedData<'_>,
         items: &mut Vec<u8>,
     ) -> Result<Option<Vec<u8>>, StoreError> {
+        // The walk in progress, which a `Next` continues. The initial one has no bytes left.
         let mut current = PageWalk::new(WalkKind::Single, 0, 0);
         let mut visits = 0;
         while let Some(next) = self.pending.pop() {
@@ -124,6 +126,7 @@ impl<'k> PageReader<'k> {
         Ok(None)
     }
 
+    /// Queues the children of an inner page, or deducts a leaf from the walk's remaining bytes.
     fn descend(&mut self, current: &mut PageWalk, page: &[u8]) {
         let children = child_pages(page)
             .into_iter()

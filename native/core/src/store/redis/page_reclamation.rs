@@ -90,6 +90,7 @@ pub fn find_unreferenced_pages(
             .ok_or_else(|| StoreError::corrupted("a collection's page has a malformed key"))?;
         let header_key = [&data_prefix(keyspace), &key[..]].concat();
         let header = database.get(&header_key, snapshot.uncached_options())?;
+        // A locked key is skipped, as if all of its pages were referenced.
         let first = match descriptor.txn_locks.is_locked(&key) {
             true => u64::MAX,
             false => {
@@ -102,6 +103,7 @@ pub fn find_unreferenced_pages(
             cost += page.len();
             rows.seek(&first_row);
         }
+        // Collect the remaining pages of this key, and at least one, so that the search advances.
         let mut numbers = Vec::new();
         while let Some((row, page)) = rows.item()
             && let Some((prefix, number)) = row.split_last_chunk()

@@ -39,8 +39,8 @@ pub(super) fn redis_commands<'c>(
     after_acl_scopes(request).skip(usize::from(request.has_preamble))
 }
 
-/// Returns the probable keys of a pipeline's commands, which declares only the first of them while
-/// the store has one shard (ts/redis/client/submission.ts).
+/// Guesses the undeclared keys of a pipeline, for prefetching. While the store has one shard, a
+/// pipeline declares only its first key (ts/redis/client/submission.ts).
 pub(in crate::store) fn guess_keys<'c>(
     request: &RedisRequest<'c>,
 ) -> impl Iterator<Item = Vec<u8>> + use<'c> {

@@ -12,9 +12,9 @@ use crate::store::StoreError;
 use crate::store::encode::write_redis_result;
 use crate::store::read::read_snapshot::ReadSnapshot;
 
-/// No further command starts once a call has reached this cost, or its replies this size. Costs are in
-/// the unit of `apply/cost.rs`. The replies become a string, which V8 allocates slowly from 128 KiB.
+/// No further command starts once a call has reached this cost, in the unit of `apply/cost.rs`.
 const CALL_COST_TARGET: usize = 1024 * 1024;
+/// The same for the replies. They become a string, which V8 allocates slowly from 128 KiB.
 const CALL_REPLY_BYTES_TARGET: usize = 96 * 1024;
 /// The cost limit of a call on a thread that must not block: a millisecond or two.
 const NONBLOCKING_COST_MAX: usize = 2 * CALL_COST_TARGET;
@@ -104,6 +104,7 @@ pub(in crate::store) fn read_part(
     Ok((out, matches!(next, Next::Parts { .. })))
 }
 
+/// Runs the commands of one request, and appends their replies to a result.
 struct Call<'c> {
     keys: SnapshotKeys<'c>,
     reads: RedisReads<'c>,
@@ -205,6 +206,7 @@ impl<'c> Call<'c> {
         self.keys.cost.min(self.keys.cost_max)
     }
 
+    /// Fills in the result's header (see `ReadResult` in `proto/command.fbs`).
     fn finish(self, next: Next) {
         let (tag, next_item) = match next {
             Next::Continue => (0, 0),

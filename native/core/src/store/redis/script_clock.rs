@@ -37,6 +37,7 @@ impl ScriptClock {
         }
     }
 
+    /// Returns the arrival time of the request, or a later time if that is needed to be unique.
     pub fn read(&mut self, data: &mut StagedData<'_>) -> Result<u64, StoreError> {
         let last = match self.last_reading {
             Some(last) => Some(last),
@@ -49,6 +50,7 @@ impl ScriptClock {
             self.received_at_us.max(last + 1)
         });
         if time <= self.executed_at_us + STEPPED_LEAD_US_MAX {
+            // Round up to the next time that is congruent to the group's id.
             time += u64::from(self.group).wrapping_sub(time) % STEP_US;
         }
         Ok(*self.last_reading.insert(time))

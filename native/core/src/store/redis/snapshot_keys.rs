@@ -46,12 +46,14 @@ pub(super) struct SnapshotKeys<'s> {
     snapshot: &'s ReadSnapshot,
     source: RowSource<'s>,
     scope: KeyScope<'s>,
+    /// The time from which remaining TTLs are computed. It may be later than the snapshot's.
     pub ttl_time: u64,
     pub seed: u64,
     pub window: Option<ReplyWindow>,
     pub cost: usize,
     pub cost_max: usize,
     pub interruption: Option<Interruption>,
+    /// True if a key was read that is live in the snapshot, but has expired by `ttl_time`.
     pub has_read_overdue_key: bool,
     /// The RocksDB key and the value of the row that was read last. An absent row is empty.
     row_key: Vec<u8>,

@@ -44,7 +44,7 @@ impl RangeDescriptor {
 
     /// Returns true if the batch was routed to the right group.
     pub fn accepts_batch(&self, batch: &BatchView<'_>) -> bool {
-        // These commands address no key of this range. The first three have own rows. With the
+        // These commands address no key of this range. The first three write group rows. With the
         // others, the coordinator of a cross-shard transaction copies in the other shards'
         // values, decides the outcome, and deletes its record of the transaction.
         let is_range_independent = |command: Command<'_>| {
@@ -85,8 +85,8 @@ impl RangeDescriptor {
         [&self.data_keyspace, &self.group_keyspace].contains(&keyspace)
     }
 
-    /// Returns the four ranges of RocksDB keys that hold the group's rows: its group keyspace,
-    /// its key-value pairs, the timer rows that schedule their expiry, and the pages of collections.
+    /// Returns the four ranges of RocksDB keys that hold the group's rows: its group keyspace, its
+    /// key-value pairs, the timer rows that schedule their expiry, and the pages of collections.
     pub fn row_ranges(&self) -> [RowRange; 4] {
         let [data_rows, timers, pages] =
             client_row_ranges(self.data_keyspace.id(), &self.key_range);

@@ -85,11 +85,12 @@ impl KeyRange {
     }
 }
 
-/// In this function and the following ones, an end is exclusive, and unbounded if it is empty.
+/// Returns true if `key` is below the exclusive `end`, which is unbounded if it is empty.
 pub(in crate::store) fn is_before_end(key: &[u8], end: &[u8]) -> bool {
     end.is_empty() || key < end
 }
 
+/// Returns true if `end` is not beyond `outer_end`. An empty end is unbounded.
 pub(in crate::store) fn ends_within(end: &[u8], outer_end: &[u8]) -> bool {
     outer_end.is_empty() || (!end.is_empty() && end <= outer_end)
 }

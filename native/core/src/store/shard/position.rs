@@ -26,7 +26,7 @@ impl AppliedPosition {
     }
 
     /// Returns the field-wise maximum of two positions. A log that continues from it reuses no
-    /// index, term or revision of either.
+    /// index, term or revision of either. The cluster id is that of `self`.
     pub fn max_with(self, other: AppliedPosition) -> AppliedPosition {
         AppliedPosition {
             index: self.index.max(other.index),

@@ -53,6 +53,7 @@ impl Scrub {
         })
     }
 
+    /// Does one step of the first pass. Returns true after the last row.
     fn read_forward(&mut self) -> Result<bool, StoreError> {
         let mut bytes = 0;
         self.export.visit_rows(&mut |row_key, value| {
@@ -64,6 +65,7 @@ impl Scrub {
         })
     }
 
+    /// Does one step of the second pass. Returns true once all client keys have been read.
     fn read_backward(&mut self) -> Result<bool, StoreError> {
         let keyspace = self.snapshot.descriptor().data_keyspace.id();
         let [range, ..] = client_row_ranges(keyspace, &self.unread);

@@ -150,6 +150,7 @@ impl KeyOwnership<'_> {
         first_write: usize,
     ) {
         let writes = encode_writes_since(data.overlay, first_write);
+        // Page edits are kept: they are all local, because `ImportedPages` holds the others.
         savepoint.pages = data.pages.savepoint();
         data.undo(savepoint);
         data.budget.charge(writes.len());
@@ -197,31 +198,31 @@ fn encode_writes_since(overlay: &Overlay, first_write: usize) -> Vec<u8> {
 /// Sorts `writes` by key, and keeps the last write of each. If that write changed only the TTL
 /// (`Touched`), it keeps the earlier write's variant, so that a put is still reported as a put.
 fn drop_superseded_writes(writes: &mut Vec<TxnItem<'_>>) {
-        writes.sort_by_key(|item| item.key);
-        let mut key_with_kept_put = None;
-        writes.dedup_by(|later, kept| {
-            if later.key != kept.key { return false; }
-            match (later.content, &mut kept.content) {
-                (Content::Touched(stored), Content::Present(old) | Content::Touched(old))
-                    =>
-                {
-                    *old = stored
-                }
-                // A silent change must not hide an earlier one, for which a client may be blocked.
-                (Content::Present(stored), Content::Present(old))
-                    if later.cause == Event::Silent as u8 =>
-                {
-                    *old = stored
-                }
-                // One put stays before a deletion, so that a WATCH of the absent key notices it.
-                (Content::Deleted { .. }, Content::Present(_))
-                    if key_with_kept_put != Some(later.key) =>
-                {
-                    key_with_kept_put = Some(later.key);
-                    return false;
-                }
-                _ => *kept = *later,
+    writes.sort_by_key(|item| item.key);
+    let mut key_with_kept_put = None;
+    writes.dedup_by(|later, kept| {
+        if later.key != kept.key {
+            return false;
+        }
+        match (later.content, &mut kept.content) {
+            (Content::Touched(stored), Content::Present(old) | Content::Touched(old)) => {
+                *old = stored
             }
-            true
-        });
+            // A silent change must not hide an earlier one, for which a client may be blocked.
+            (Content::Present(stored), Content::Present(old))
+                if later.cause == Event::Silent as u8 =>
+            {
+                *old = stored
+            }
+            // One put stays before a deletion, so that a WATCH of the absent key notices it.
+            (Content::Deleted { .. }, Content::Present(_))
+                if key_with_kept_put != Some(later.key) =>
+            {
+                key_with_kept_put = Some(later.key);
+                return false;
+            }
+            _ => *kept = *later,
+        }
+        true
+    });
 }

@@ -108,6 +108,7 @@ pub(in crate::store) struct TxnLock {
     latest_items: Vec<(usize, usize)>,
     /// The same for pages, by their key's index in `latest_items` and their number.
     latest_pages: BTreeMap<(usize, u64), (usize, usize)>,
+    /// The index in `chunks` at which the write set begins.
     first_write_chunk: usize,
 }
 
@@ -350,7 +351,8 @@ impl TxnLocks {
     }
 
     /// Visits the items, imported in `term`, that make up the part of `[first, end)` outside the
-    /// `local` range, each with its participant's time. Returns false if they do not cover it exactly.
+    /// `local` range, each with its participant's time. Returns false unless they cover it
+    /// exactly.
     pub(super) fn visit_imported_range(
         &self,
         (first, end): (&[u8], &[u8]),

@@ -24,16 +24,16 @@
 
 use eraft_redis::{PAGE_BYTES_MAX, ValueType};
 
-use crate::store::watch::change_log::cause;
-use crate::store::db::keys::is_valid_key;
 use crate::bytes::{put_u32, put_u64, split_u32, split_u64, u32_at, u64_at};
 use crate::command::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::store::db::keys::is_valid_key;
 use crate::store::db::value::StoredValue;
 use crate::store::expiry::clock::Expiry;
 use crate::store::shard::key_range::{is_before_end, key_after, key_before};
+use crate::store::watch::change_log::cause;
 
 const ITEM_HEADER_BYTES: usize = 24;
-/// A bit of an item's tag. The time is always a TTL time, to which a prepare converts a lock's.
+/// A bit of an item's tag. The expiry is always in TTL time: a prepare converts that of a lock.
 const HAS_EXPIRY: u8 = 1 << 7;
 /// The limit for the items of one payload. The largest possible item just fits.
 pub(in crate::store) const ITEMS_BYTES_MAX: usize =

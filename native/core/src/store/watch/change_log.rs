@@ -172,7 +172,8 @@ impl<'c> Change<'c> {
         (header.position() == position).then_some(CHANGE_HEADER_BYTES + length + expiry_length)
     }
 
-    /// `encoded` must have the length that `length_at` returned. Returns `None` for an unknown kind.
+    /// `encoded` must have the length that `length_at` returned. Returns `None` for an unknown
+    /// kind.
     pub fn from_encoded(encoded: &[u8]) -> Option<Change<'_>> {
         let header = header_of(encoded);
         let (key, rest) = encoded[CHANGE_HEADER_BYTES..].split_at(header.key_length().into());
@@ -488,7 +489,7 @@ impl ChangeLog {
         write_batch.put(
             &prefix,
             &[CHANGE_LOG_HEAD_TAG],
-            /* value_header */ &[],
+            /* header */ &[],
             head.encode().as_flattened(),
         );
         // Delete the stored pages that are now below `floor`.
@@ -509,7 +510,7 @@ impl ChangeLog {
             write_batch.put(
                 &prefix,
                 &change_log_page_key(page_number),
-                /* value_header */ &first_change_offset.to_le_bytes(),
+                /* header */ &first_change_offset.to_le_bytes(),
                 page,
             );
         }
@@ -607,8 +608,8 @@ impl ChangeCapture<'_> {
         Ok(())
     }
 
-    /// Logs an event that is not a write, such as a shard split. When a command fails, its writes
-    /// are undone but its events are not, so call this only once the command is certain to succeed.
+    /// Logs an event that is not a write, such as a pub/sub message. When a command fails, its
+    /// writes are undone but its events are not, so call this only once it is certain to succeed.
     pub fn emit_event(&mut self, kind: ChangeKind, key: &[u8], value: &[u8]) {
         self.change_log
             .push(Change::new(kind, key, value), self.log_time);

@@ -1,7 +1,7 @@
 //! Serves watches. A watcher polls for *pages* of changes, which come from the Raft group's change
 //! log (see `change_log.rs`). A watcher may also ask for the *initial keys*, the keys that already
 //! exist. They are sent in key order, interleaved with the changes. `next_unsent_key` marks how far
-//! they have been sent, and is empty when none remain.
+//! they have been sent, and is `None` when none remain.
 //!
 //! SAFETY: there is no gap between the initial keys and the stream of changes.
 //! Claim:   a watcher that applies all pages in order knows the value, as of the last page's
