@@ -25,7 +25,7 @@ export function encodeCompactReply(compactions: readonly Compaction[], group: nu
 }
 
 const JSON_BYTES_MAX = 1024 * 1024;
-const isCompactionList = isListOf(hasFields({ node: isNumber, state: isString() }));
+const isCompactionList = isListOf(hasFields({ node: isNumber, state: isString }));
 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeCompactReply(body: Uint8Array): readonly Compaction[] {

@@ -78,7 +78,7 @@ export const isVerdict = hasFields({
   diverged: isListOf(isNonNegativeInteger, MEMBERS_MAX),
   isDisputed: isBoolean,
 });
-const isOptionalString = isOptional(isString());
+const isOptionalString = isOptional(isString);
 const isShardCheck = hasFields({
   shard: isNonNegativeInteger,
   outcome: (value) => OUTCOMES.some((outcome) => outcome === value),

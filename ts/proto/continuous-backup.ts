@@ -104,4 +104,4 @@ export function hasOtherWriter({ otherHistorySeenMs, nowMs = 0 }: Partial<Backup
 }
 
 const isRangeList = isListOf(hasFields({ fromMs: isNumber, toMs: isNumber }));
-export const isBackupStatus = hasFields({ target: isString(), ranges: isRangeList, gaps: isRangeList });
+export const isBackupStatus = hasFields({ target: isString, ranges: isRangeList, gaps: isRangeList });

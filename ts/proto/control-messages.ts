@@ -10,7 +10,7 @@ import {
   isListOf,
   isNonNegativeInteger,
   isOptional,
-  isString,
+  isStringUpTo,
   isTaggedUnion,
   type Validator,
 } from './json-validators.js';
@@ -347,7 +347,7 @@ export function decodeControlMessages(json: Uint8Array): readonly ControlMessage
 
 const isUint32Id: Validator = (value) => isId(value) && (value as number) <= UINT32_MAX;
 const isId: Validator = (value) => isNonNegativeInteger(value) && value !== 0;
-const isKey: Validator = (value) => isString(KEY_LENGTH_MAX)(value) && !/[^\0-\xff]/.test(value as string);
+const isKey: Validator = (value) => isStringUpTo(KEY_LENGTH_MAX)(value) && !/[^\0-\xff]/.test(value as string);
 const isNodeList = isListOf(isUint32Id, NODES_MAX);
 const isSumList = isListOf(isNonNegativeInteger, SUMS_MAX);
 const CLOCK_REQUEST_FIELDS = { sentAtMonotonicMs: isNonNegativeInteger, sentAtUnixMs: isNonNegativeInteger };
@@ -367,9 +367,9 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
     id: isId,
     status: isTaggedUnion({
       running: {},
-      digested: { digest: isString(TASK_TEXT_LENGTH_MAX) },
-      archived: { path: isString(TASK_TEXT_LENGTH_MAX) },
-      failed: { problem: isString(TASK_TEXT_LENGTH_MAX) },
+      digested: { digest: isStringUpTo(TASK_TEXT_LENGTH_MAX) },
+      archived: { path: isStringUpTo(TASK_TEXT_LENGTH_MAX) },
+      failed: { problem: isStringUpTo(TASK_TEXT_LENGTH_MAX) },
     }),
   },
   load: {
@@ -403,7 +403,7 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
     replica: isId,
     isVoter: isBoolean,
     index: isNonNegativeInteger,
-    conf: isString(CONF_LENGTH_MAX),
+    conf: isStringUpTo(CONF_LENGTH_MAX),
     start: isKey,
   },
   replicaRemoved: { replica: isId, successor: isOptional(isId) },

@@ -113,7 +113,7 @@ const isStepReply = hasFields({
   activeCoordinators: isNonNegativeInteger,
   shards: isShardList,
   locks: isListOf(isLock),
-  chunk: isOptional(isString()),
+  chunk: isOptional(isString),
 });
 
 const REQUEST_VALIDATORS = new Map<unknown, Validator>([
@@ -123,7 +123,7 @@ const REQUEST_VALIDATORS = new Map<unknown, Validator>([
   ['pin', hasFields({ id: isNonNegativeInteger, groups: isListOf(isNonNegativeInteger), shards: isShardList })],
   ['pinAlone', isSnapshot],
   ['fetch', hasFields({ id: isNonNegativeInteger, lock: isLock, chunkIndex: isNonNegativeInteger })],
-  ['resolve', hasFields({ id: isNonNegativeInteger, group: isNonNegativeInteger, chunk: isString() })],
+  ['resolve', hasFields({ id: isNonNegativeInteger, group: isNonNegativeInteger, chunk: isString })],
   ['validate', hasFields({ id: isNonNegativeInteger, groupCount: isNonNegativeInteger })],
   ...['renew', 'drop'].map((type) => [type, hasFields({ id: isNonNegativeInteger })] as const),
 ]);

@@ -70,15 +70,15 @@ export interface StoredEvent extends Omit<ClusterEvent, 'id'> {
 }
 
 const optionalInteger = isOptional(isNonNegativeInteger);
-const optionalString = isOptional(isString());
+const optionalString = isOptional(isString);
 const DATE_MS_MAX = 8.64e15;
 const COMMON_FIELDS = {
   timeMs: (ms: unknown) => isNonNegativeInteger(ms) && (ms as number) <= DATE_MS_MAX,
-  type: isString(),
+  type: isString,
   node: optionalInteger,
   shard: optionalInteger,
   user: optionalString,
-  message: isString(),
+  message: isString,
   count: optionalInteger,
 };
 const isStoredEvent = hasFields({

@@ -5,9 +5,10 @@ export type Validator = (value: unknown) => boolean;
 
 export const isNonNegativeInteger: Validator = (value) => Number.isSafeInteger(value) && (value as number) >= 0;
 export const isNumber: Validator = (value) => typeof value === 'number';
+export const isString: Validator = (value) => typeof value === 'string';
 export const isBoolean: Validator = (value) => typeof value === 'boolean';
 
-export function isString(lengthMax = Number.POSITIVE_INFINITY): Validator {
+export function isStringUpTo(lengthMax: number): Validator {
   return (value) => typeof value === 'string' && value.length <= lengthMax;
 }
 

@@ -93,8 +93,8 @@ const NODES_MAX = 31;
 const isNodeList = isListOf(isNonNegativeInteger);
 const isShard = hasFields({
   shard: isNonNegativeInteger,
-  start: isString(),
-  end: isString(),
+  start: isString,
+  end: isString,
   nodes: isNodeList,
   learners: isNodeList,
   leader: isOptional(isNonNegativeInteger),

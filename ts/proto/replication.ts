@@ -1,5 +1,5 @@
 // What a node reports about its ability to replicate, in its pings and in its status.
-import { isListOf, isNonNegativeInteger, isString, isTaggedUnion } from './json-validators.js';
+import { isListOf, isNonNegativeInteger, isStringUpTo, isTaggedUnion } from './json-validators.js';
 
 export const BEHIND_GROUPS_MAX = 1_024;
 
@@ -21,7 +21,7 @@ export type ReplicationFault =
     };
 
 export const isReplicationFault = isTaggedUnion({
-  node: { reason: isString(256) },
+  node: { reason: isStringUpTo(256) },
   behind: { groups: isListOf(isNonNegativeInteger, BEHIND_GROUPS_MAX), durationMs: isNonNegativeInteger },
 });
 

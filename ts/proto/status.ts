@@ -271,9 +271,9 @@ export function parseClusterStatus(json: string): ClusterStatus {
 }
 
 const isClusterStatus = hasFields({
-  clusterId: isNullable(isString()),
+  clusterId: isNullable(isString),
   leader: isNullable(isNumber),
-  nodes: isListOf(hasFields({ id: isNumber, address: isOptional(isString()), reachable: isBoolean, role: isString() })),
+  nodes: isListOf(hasFields({ id: isNumber, address: isOptional(isString), reachable: isBoolean, role: isString })),
 });
 
 /** Damage to a node's data. Each list has at most 32 items. */

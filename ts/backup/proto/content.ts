@@ -79,7 +79,7 @@ export function decodePositionReply(bytes: Uint8Array): PositionReply {
 }
 
 const isPointPositions = hasFields({
-  cluster: isString(),
+  cluster: isString,
   timeMs: isCount,
   groups: isListOf(hasFields({ group: isCount, index: isCount, changeLog: isCount, queue: isCount })),
 });

@@ -53,17 +53,17 @@ const REQUEST_FIELDS = {
     stoppingNode: isOptional(isNonNegativeInteger),
   },
   restore: {
-    prefix: isString(),
+    prefix: isString,
     replace: isBoolean,
     cluster: (id: unknown) => typeof id === 'string' && /^\w{1,32}$/.test(id),
     timeMs: isOptional(isNonNegativeInteger),
   },
-  import: { prefix: isString() },
+  import: { prefix: isString },
   checkOrigin: {
     node: isNonNegativeInteger,
     incarnation: (id: unknown) => typeof id === 'string' && /^[0-9a-f]{16}$/.test(id),
   },
-  fullUpload: { node: isNonNegativeInteger, pointId: isString() },
+  fullUpload: { node: isNonNegativeInteger, pointId: isString },
   raiseRevision: { revision: (value: unknown) => isNonNegativeInteger(value) && (value as number) <= REVISION_MAX },
 };
 
