@@ -1,7 +1,7 @@
 // The cluster's event log: its entries, and the frames with which clients read them.
 import { KiB, MiB } from '../base/limits.js';
 import { decodeJson } from './json-frames.js';
-import { hasFields, isListOf, isNonNegativeInteger, isOptional, isString, requireInteger } from './json-validators.js';
+import { hasFields, isListOf, isNonNegativeInteger, isOptional, isString, requirePositiveInteger } from './json-validators.js';
 import { malformed } from './table-reader.js';
 
 /**
@@ -99,8 +99,8 @@ export function decodeEventFilter(body: Uint8Array): EventFilter {
   const { limit, before, type } = decodeJson(body, KiB) as Record<string, unknown>;
   if (type !== undefined && (typeof type !== 'string' || ringOf(type) < 0)) throw malformed('unknown event type');
   return {
-    ...(limit !== undefined && { limit: requireInteger(limit, EVENTS_LIMIT.max, 'limit') }),
-    ...(before !== undefined && { before: requireInteger(before, Number.MAX_SAFE_INTEGER, 'before') }),
+    ...(limit !== undefined && { limit: requirePositiveInteger(limit, EVENTS_LIMIT.max, 'limit') }),
+    ...(before !== undefined && { before: requirePositiveInteger(before, Number.MAX_SAFE_INTEGER, 'before') }),
     ...(type !== undefined && { type }),
   };
 }

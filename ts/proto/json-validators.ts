@@ -41,7 +41,7 @@ export function isTaggedUnion(variants: Readonly<Record<string, Readonly<Record<
 }
 
 /** @throws ERAFT_BAD_REQUEST unless `value` is an integer from 1 to `max`. */
-export function requireInteger(value: unknown, max: number, name = 'a number in the request'): number {
+export function requirePositiveInteger(value: unknown, max: number, fieldName: string): number {
   if (typeof value === 'number' && Number.isSafeInteger(value) && value >= 1 && value <= max) return value;
-  throw malformed(`${name} must be an integer from 1 to ${max}`);
+  throw malformed(`${fieldName} must be an integer from 1 to ${max}`);
 }

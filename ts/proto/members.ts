@@ -28,7 +28,7 @@ import {
   isNullable,
   isOptional,
   isString,
-  requireInteger,
+  requirePositiveInteger,
 } from './json-validators.js';
 import { type Forceable, readForce } from './placement.js';
 import { isReadLeaseSetting, READ_LEASE_RANGE } from './read-lease-setting.js';
@@ -167,7 +167,7 @@ export function encodeMembersReply(reply: MembersReply, group: number, requestId
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeMembersRequest(body: Uint8Array): MembersRequest {
   const fields = decodeJson(body, JSON_BYTES_MAX) as Readonly<Record<string, unknown>>;
-  const readInteger = (name: string, max: number): number => requireInteger(fields[name], max, name);
+  const readInteger = (name: string, max: number): number => requirePositiveInteger(fields[name], max, name);
   switch (fields.type) {
     case 'list':
       return { type: 'list' };

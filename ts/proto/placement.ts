@@ -11,7 +11,7 @@ import {
   isNonNegativeInteger,
   isOptional,
   isString,
-  requireInteger,
+  requirePositiveInteger,
 } from './json-validators.js';
 import { type ExceededLimit, isOrigin, type ShardOrigin, SPLIT_LIMIT_MAX } from './splitting.js';
 import { malformed } from './table-reader.js';
@@ -122,7 +122,7 @@ export function decodePlacementRequest(body: Uint8Array): PlacementRequest {
   const { type, at, key, shard, node, nodes, count, by, limit, start, end } = fields;
   switch (type) {
     case 'shards':
-      return at === undefined ? { type } : { type, at: requireInteger(at, Number.MAX_SAFE_INTEGER) };
+      return at === undefined ? { type } : { type, at: requirePositiveInteger(at, Number.MAX_SAFE_INTEGER, 'at') };
     case 'split':
       if (isKey(key)) return { type, key, ...readForce(fields) };
       throw malformed('the split key is not valid base64 or is too long');
@@ -130,22 +130,22 @@ export function decodePlacementRequest(body: Uint8Array): PlacementRequest {
       if (!isKey(start) || !isKey(end) || (key !== undefined && !isKey(key)))
         throw malformed('a key of the split request is not valid base64 or is too long');
       if (by !== 'size' && by !== 'load') throw malformed('unknown split cause');
-      return { type, by, limit: requireInteger(limit, SPLIT_LIMIT_MAX), start, end, ...(key !== undefined && { key }) };
+      return { type, by, limit: requirePositiveInteger(limit, SPLIT_LIMIT_MAX, 'limit'), start, end, ...(key !== undefined && { key }) };
     case 'move':
       if (!Array.isArray(nodes) || nodes.length === 0 || nodes.length > NODES_MAX)
         throw malformed(`nodes must be a list of 1 to ${NODES_MAX} node ids`);
       return {
         type,
-        shard: requireInteger(shard, UINT32_MAX),
-        nodes: nodes.map((node) => requireInteger(node, UINT32_MAX)),
+        shard: requirePositiveInteger(shard, UINT32_MAX, 'shard'),
+        nodes: nodes.map((node) => requirePositiveInteger(node, UINT32_MAX, 'each id in nodes')),
         ...readForce(fields),
       };
     case 'lead':
-      return { type, shard: requireInteger(shard, UINT32_MAX), node: requireInteger(node, UINT32_MAX) };
+      return { type, shard: requirePositiveInteger(shard, UINT32_MAX, 'shard'), node: requirePositiveInteger(node, UINT32_MAX, 'node') };
     case 'release':
-      return { type, shard: requireInteger(shard, UINT32_MAX), ...readForce(fields) };
+      return { type, shard: requirePositiveInteger(shard, UINT32_MAX, 'shard'), ...readForce(fields) };
     case 'replicas':
-      return { type, count: requireInteger(count, NODES_MAX), ...readForce(fields) };
+      return { type, count: requirePositiveInteger(count, NODES_MAX, 'count'), ...readForce(fields) };
     default:
       throw malformed('unknown placement request type');
   }
