@@ -365,7 +365,7 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
   replicaTaskReport: {
     term: isNonNegativeInteger,
     id: isId,
-    status: isTaggedUnion({
+    status: isTaggedUnion('kind', {
       running: {},
       digested: { digest: isStringUpTo(TASK_TEXT_LENGTH_MAX) },
       archived: { path: isStringUpTo(TASK_TEXT_LENGTH_MAX) },
@@ -454,9 +454,9 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
   transferLeadership: { node: isUint32Id },
 };
 
-const VALIDATORS = new Map(Object.entries(FIELD_VALIDATORS).map(([type, fields]) => [type, hasFields(fields)]));
+const hasFieldsOfType = isTaggedUnion('type', FIELD_VALIDATORS);
 const hasGroup = hasFields({ group: isUint32Id });
 
 function isControlMessage(message: unknown): message is ControlMessage {
-  return hasGroup(message) && VALIDATORS.get(Reflect.get(message as object, 'type'))?.(message) === true;
+  return hasGroup(message) && hasFieldsOfType(message);
 }

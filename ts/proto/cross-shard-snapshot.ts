@@ -14,6 +14,7 @@ import {
   isNonNegativeInteger,
   isOptional,
   isString,
+  isTaggedUnion,
   type Validator,
 } from './json-validators.js';
 import { malformed } from './table-reader.js';
@@ -116,17 +117,18 @@ const isStepReply = hasFields({
   chunk: isOptional(isString),
 });
 
-const REQUEST_VALIDATORS = new Map<unknown, Validator>([
-  ['open', hasFields({ ranges: isRangeList({}), isShortLived: isBoolean, readsOnlyRanges: isOptional(isBoolean) })],
-  ['close', hasFields({ id: isNonNegativeInteger, isShortLived: isBoolean })],
-  ['probe', hasFields({})],
-  ['pin', hasFields({ id: isNonNegativeInteger, groups: isListOf(isNonNegativeInteger), shards: isShardList })],
-  ['pinAlone', isSnapshot],
-  ['fetch', hasFields({ id: isNonNegativeInteger, lock: isLock, chunkIndex: isNonNegativeInteger })],
-  ['resolve', hasFields({ id: isNonNegativeInteger, group: isNonNegativeInteger, chunk: isString })],
-  ['validate', hasFields({ id: isNonNegativeInteger, groupCount: isNonNegativeInteger })],
-  ...['renew', 'drop'].map((type) => [type, hasFields({ id: isNonNegativeInteger })] as const),
-]);
+const isRequest = isTaggedUnion('type', {
+  open: { ranges: isRangeList({}), isShortLived: isBoolean, readsOnlyRanges: isOptional(isBoolean) },
+  close: { id: isNonNegativeInteger, isShortLived: isBoolean },
+  probe: {},
+  pin: { id: isNonNegativeInteger, groups: isListOf(isNonNegativeInteger), shards: isShardList },
+  pinAlone: { id: isNonNegativeInteger, shards: isShardList },
+  fetch: { id: isNonNegativeInteger, lock: isLock, chunkIndex: isNonNegativeInteger },
+  resolve: { id: isNonNegativeInteger, group: isNonNegativeInteger, chunk: isString },
+  validate: { id: isNonNegativeInteger, groupCount: isNonNegativeInteger },
+  renew: { id: isNonNegativeInteger },
+  drop: { id: isNonNegativeInteger },
+});
 
 /** @throws ERAFT_FRAME_TOO_LARGE */
 export function encodeCrossShardSnapshotRequest(request: CrossShardSnapshotRequest, group = META_GROUP): Uint8Array {
@@ -136,7 +138,7 @@ export function encodeCrossShardSnapshotRequest(request: CrossShardSnapshotReque
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeCrossShardSnapshotRequest(body: Uint8Array): CrossShardSnapshotRequest {
   const request = decodeJson(body, LIMITS.clientFrameBytesMax);
-  if (REQUEST_VALIDATORS.get(Reflect.get(request, 'type'))?.(request) !== true)
+  if (!isRequest(request))
     throw malformed('invalid cross-shard snapshot request');
   return sanitizeRequest(request as CrossShardSnapshotRequest);
 }

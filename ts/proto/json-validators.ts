@@ -32,12 +32,14 @@ export function hasFields(fields: Readonly<Record<string, Validator>>): Validato
     validators.every(([name, validator]) => validator(Reflect.get(value, name)));
 }
 
-/** `variants` has the fields for each value of the field `kind`. */
-export function isTaggedUnion(variants: Readonly<Record<string, Readonly<Record<string, Validator>>>>): Validator {
-  const validators = Object.entries(variants).map(([tag, fields]) =>
-    hasFields({ kind: (kind) => kind === tag, ...fields }),
-  );
-  return (value) => validators.some((validator) => validator(value));
+/** `variants` has the fields for each value of the field `tagField`. */
+export function isTaggedUnion(
+  tagField: string,
+  variants: Readonly<Record<string, Readonly<Record<string, Validator>>>>,
+): Validator {
+  const validators = new Map(Object.entries(variants).map(([tag, fields]) => [tag, hasFields(fields)]));
+  return (value) =>
+    typeof value === 'object' && value !== null && validators.get(Reflect.get(value, tagField))?.(value) === true;
 }
 
 /** @throws ERAFT_BAD_REQUEST unless `value` is an integer from 1 to `max`. */

@@ -20,7 +20,7 @@ export type ReplicationFault =
       readonly durationMs: number;
     };
 
-export const isReplicationFault = isTaggedUnion({
+export const isReplicationFault = isTaggedUnion('kind', {
   node: { reason: isStringUpTo(256) },
   behind: { groups: isListOf(isNonNegativeInteger, BEHIND_GROUPS_MAX), durationMs: isNonNegativeInteger },
 });
