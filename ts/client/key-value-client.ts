@@ -188,7 +188,7 @@ export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['byt
    * Makes every node flush its store and discard the log up to it, except for the newest entries. The nodes finish
    * this in the background. A node that is absent may then need a snapshot.
    *
-   * @returns One result per node. Its `state` is `done`, `unreachable`, or `failed` with the cause in `problem`.
+   * @returns One result per node. Its `state` is `started`, `unreachable`, or `failed` with the cause in `problem`.
    * @example
    * for (const { state } of await client.compact()) console.log(state);
    */

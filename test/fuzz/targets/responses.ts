@@ -244,7 +244,7 @@ export const RESPONSES: Target = {
     allowsUnsafeNumbers: true,
   },
   'compact-reply': {
-    ...jsonInTable(decodeCompactReply, [{ node: 1, state: 'done', index: 2 }]),
+    ...jsonInTable(decodeCompactReply, [{ node: 1, state: 'started', index: 2 }]),
     allowsUnsafeNumbers: true,
   },
   'status-reply': clientFrameDecoder(decodeStatusReply, (json) => encodeStatusReply(json, 1, 1), '{"é":1}'),

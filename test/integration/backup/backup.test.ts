@@ -237,7 +237,7 @@ test('restore: empty nodes do not form a cluster with a restored node until they
 test('snapshot: every node compacts its log', async () => {
   const result = await eraft(['snapshot', '--json', ...endpoints()]);
   assert.equal(result.code, EXIT.ok, result.stderr);
-  assert.deepEqual(snapshotStatesByNode(result.stdout), { 1: 'done', 2: 'done', 3: 'done' });
+  assert.deepEqual(snapshotStatesByNode(result.stdout), { 1: 'started', 2: 'started', 3: 'started' });
 });
 
 /** Returns each node's outcome, by node id, from the output of `eraft snapshot --json`. */
@@ -264,8 +264,8 @@ test('while a node is down, backup succeeds through a single follower, and snaps
     const snapshotResult = await eraft(['snapshot', '--json', ...singleEndpoint]);
     assert.equal(snapshotResult.code, EXIT.failure, snapshotResult.stderr);
     assert.deepEqual(snapshotStatesByNode(snapshotResult.stdout), {
-      [leader]: 'done',
-      [follower]: 'done',
+      [leader]: 'started',
+      [follower]: 'started',
       [stopped]: 'unreachable',
     });
   } finally {

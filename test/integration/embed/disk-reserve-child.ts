@@ -69,7 +69,7 @@ const REMEDIES: Record<string, () => Promise<unknown>> = {
     await store.deleteRange({ gte: '0' });
   },
 };
-assert.equal((await store.compact())[0]?.state, 'done');
+assert.equal((await store.compact())[0]?.state, 'started');
 await (REMEDIES[scenario] ?? assert.fail(scenario))();
 for (const n of range(count / 4)) while (!(await tryWrite(count + n))) await setTimeout(50);
 await store.close();

@@ -8,7 +8,12 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { encodeBackupRequest } from '../../../ts/backup/proto/frames.js';
-import { decodeCompactReply, encodeCompactRequest } from '../../../ts/proto/compaction.js';
+import {
+  type Compaction,
+  decodeCompactReply,
+  encodeCompactReply,
+  encodeCompactRequest,
+} from '../../../ts/proto/compaction.js';
 import { frameBody } from '../../../ts/proto/frame.js';
 import { inspectFiles } from '../../../ts/storage/offline-tools.js';
 import { errorCodeOrKind, putFrame } from '../../support/simulated/frames.js';
@@ -116,9 +121,16 @@ test('a compaction request reaches each live node and reports a crashed node as 
   await sim.crash(crashedFollower);
   const compactions = decodeCompactReply(frameBody(await sendRequest(sim, liveFollower, encodeCompactRequest())));
   assert.deepEqual(Object.fromEntries(compactions.map(({ node, state }) => [node, state])), {
-    [leader]: 'done',
-    [liveFollower]: 'done',
+    [leader]: 'started',
+    [liveFollower]: 'started',
     [crashedFollower]: 'unreachable',
   });
   assert.deepEqual(decodeCompactReply(frameBody(await sendRequest(sim, leader, encodeCompactRequest()))), compactions);
+});
+
+test('a compaction reply is rejected if a state is unknown or lacks its fields', () => {
+  for (const state of ['started', 'failed', 'paused']) {
+    const frame = encodeCompactReply([{ node: 1, state } as Compaction], /* group */ 1, /* requestId */ 0);
+    assert.throws(() => decodeCompactReply(frameBody(frame)), { code: 'ERAFT_BAD_REQUEST' });
+  }
 });

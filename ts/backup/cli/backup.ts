@@ -21,16 +21,21 @@ import { addBackupCatalogCommands } from './backup-catalog.js';
 import { addContinuousBackupCommands } from './continuous-backup.js';
 import { type BackupOutput, resolveBackupTarget } from './output.js';
 
-/** Formats one node's result of `client.compact()`. */
-function formatCompaction({ node, state, index, problem }: Compaction): string {
-  if (state === 'done') return `node ${node}: compacting the log at index ${index}`;
-  return state === 'failed' ? `node ${node}: cannot compact the log: ${problem}` : `node ${node}: unreachable`;
+function formatCompaction(result: Compaction): string {
+  switch (result.state) {
+    case 'started':
+      return `node ${result.node}: compacting the log at index ${result.index}`;
+    case 'failed':
+      return `node ${result.node}: cannot compact the log: ${result.problem}`;
+    case 'unreachable':
+      return `node ${result.node}: unreachable`;
+  }
 }
 
 async function snapshot(flags: ClientFlags, io: Io): Promise<ExitCode> {
   const results = await withClient(flags, io, (client) => client.compact());
   await writeResult(io, flags, results, `${results.map(formatCompaction).join('\n')}\n`);
-  return results.length > 0 && results.every(({ state }) => state === 'done') ? EXIT.ok : EXIT.failure;
+  return results.length > 0 && results.every(({ state }) => state === 'started') ? EXIT.ok : EXIT.failure;
 }
 
 /** The maximum number of download attempts when the transfer is interrupted. */

@@ -32,7 +32,7 @@ export class CompactionHandler {
   #compactLocally(): Compaction {
     const { nodeId: node } = this.#deps.cluster;
     try {
-      return { node, state: 'done', index: this.#deps.snapshots.compact() };
+      return { node, state: 'started', index: this.#deps.snapshots.compact() };
     } catch (error) {
       return { node, state: 'failed', problem: errorMessage(error) };
     }
