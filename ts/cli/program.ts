@@ -23,6 +23,7 @@ import { addReadCommands } from './commands/reads.js';
 import { addRecoverCommand } from './commands/recover.js';
 import { addServeCommand } from './commands/serve.js';
 import { addShardCommand } from './commands/shard.js';
+import { addSnapshotCommand } from './commands/snapshot.js';
 import { addStatusCommand } from './commands/status.js';
 import { addTtlCommand } from './commands/ttl.js';
 import { addTxnCommand } from './commands/txn.js';
@@ -72,6 +73,7 @@ export function buildProgram(io: Io, select: CommandContext['select']): Command 
   addShardCommand(program);
   addCertCommand(program);
   addUserCommand(program);
+  addSnapshotCommand(program);
   addBackupCommands(program);
   addRestoreCommand(program);
   addExportCommand(program);

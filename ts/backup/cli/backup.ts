@@ -1,42 +1,20 @@
-// `eraft snapshot` makes the nodes flush their stores and compact their logs. `eraft backup` downloads a copy of all
-// data, which consists of one snapshot for each Raft group.
+// `eraft backup` downloads a copy of all data, which consists of one snapshot for each Raft group.
 import { EraftError } from '../../base/errors.js';
 import { formatCount } from '../../base/format.js';
 import type { CliCommand } from '../../cli/command.js';
 import {
-  addClientCommand,
   addClientFlags,
   type ChangeFlags,
-  type ClientFlags,
   withClient,
 } from '../../cli/commands/client-options.js';
 import { backupTotals, warnOfUnconfirmedUsers } from '../../cli/commands/inspect.js';
-import { EXIT, type ExitCode } from '../../cli/exit.js';
-import { type Io, write, writeResult } from '../../cli/io.js';
+import { type Io, write } from '../../cli/io.js';
 import { commitPartialFile, discardPartialFile } from '../../cli/partial-file.js';
 import type { Client } from '../../client/client.js';
-import type { Compaction } from '../../proto/compaction.js';
 import type { InspectedSnapshot } from '../../storage/offline-tools.js';
 import { addBackupCatalogCommands } from './backup-catalog.js';
 import { addContinuousBackupCommands } from './continuous-backup.js';
 import { type BackupOutput, resolveBackupTarget } from './output.js';
-
-function formatCompaction(result: Compaction): string {
-  switch (result.state) {
-    case 'started':
-      return `node ${result.node}: compacting the log at index ${result.index}`;
-    case 'failed':
-      return `node ${result.node}: cannot compact the log: ${result.problem}`;
-    case 'unreachable':
-      return `node ${result.node}: unreachable`;
-  }
-}
-
-async function snapshot(flags: ClientFlags, io: Io): Promise<ExitCode> {
-  const results = await withClient(flags, io, (client) => client.compact());
-  await writeResult(io, flags, results, `${results.map(formatCompaction).join('\n')}\n`);
-  return results.length > 0 && results.every(({ state }) => state === 'started') ? EXIT.ok : EXIT.failure;
-}
 
 /** The maximum number of download attempts when the transfer is interrupted. */
 const ATTEMPTS_MAX = 5;
@@ -96,7 +74,6 @@ async function download(client: Client, target: BackupOutput, io: Io): Promise<v
 }
 
 export function addBackupCommands(program: CliCommand): void {
-  addClientCommand(program, 'snapshot', 'flush the store of every node and compact the log up to it').run(snapshot);
   const command = addClientFlags(program.command('backup'))
     .argument('<file>', "the output file, or '-' for standard output")
     .description('save a copy of all data of a running cluster to a file')
