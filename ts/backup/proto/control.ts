@@ -3,7 +3,7 @@
 import { KiB } from '../../base/limits.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { decodeJson, encodeJson } from '../../proto/json-frames.js';
-import { hasFields, isBoolean, isNonNegativeInteger, isOptional, isString } from '../../proto/json-validators.js';
+import { isBoolean, isNonNegativeInteger, isOptional, isString, isTaggedUnion } from '../../proto/json-validators.js';
 import { malformed } from '../../proto/table-reader.js';
 
 export type BackupControlRequest =
@@ -66,6 +66,12 @@ const REQUEST_FIELDS = {
   fullUpload: { node: isNonNegativeInteger, pointId: isString },
   raiseRevision: { revision: (value: unknown) => isNonNegativeInteger(value) && (value as number) <= REVISION_MAX },
 };
+const isRequest = isTaggedUnion('type', REQUEST_FIELDS);
+const isReply = isTaggedUnion('state', {
+pending: {},
+done: { timeMs: isOptional(isNonNegativeInteger) },
+failed: { problem: isString },
+});
 
 export function encodeBackupControlRequest(request: BackupControlRequest, group = META_GROUP): Uint8Array {
   return encodeJson(request, FRAME.backupControl, group, /* requestId */ 0);
@@ -74,8 +80,7 @@ export function encodeBackupControlRequest(request: BackupControlRequest, group 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeBackupControlRequest(body: Uint8Array): BackupControlRequest {
   const request = decodeJson(body, JSON_BYTES_MAX) as BackupControlRequest;
-  const isKnown = typeof request.type === 'string' && Object.hasOwn(REQUEST_FIELDS, request.type);
-  if (!isKnown || !hasFields(REQUEST_FIELDS[request.type])(request)) throw malformed('invalid backup request');
+  if (!isRequest(request)) throw malformed('invalid backup request');
   // Permissions and routing depend on which fields are present, so those of other request types must not pass.
   const isField = ([name]: [string, unknown]) => name === 'type' || Object.hasOwn(REQUEST_FIELDS[request.type], name);
   return Object.fromEntries(Object.entries(request).filter(isField)) as BackupControlRequest;
@@ -84,6 +89,6 @@ export function decodeBackupControlRequest(body: Uint8Array): BackupControlReque
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeBackupControlReply(body: Uint8Array): BackupControlReply {
   const reply = decodeJson(body, JSON_BYTES_MAX) as BackupControlReply;
-  if (['pending', 'done', 'failed'].includes(reply.state)) return reply;
+  if (isReply(reply)) return reply;
   throw malformed('invalid reply to a backup request');
 }
