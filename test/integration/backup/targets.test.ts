@@ -158,7 +158,7 @@ test('S3 outlasts throttling, and does not take a page of a proxy for an empty l
     else response.end('<html><body>Please sign in</body></html>');
   });
   await target.put('eraft.a', [SMALL]);
-  await assert.rejects(sizes(target), { code: 'ERAFT_IO' });
+  await assert.rejects(sizes(target), { code: 'ERAFT_IO', message: /not from S3/ });
 });
 
 test('S3 lists only the requested range from a server that lists by name', async (context) => {

@@ -319,7 +319,7 @@ async function createClient(location: S3Location, previous?: S3): Promise<S3> {
         if (commandName !== 'ListObjectsV2Command' || response.statusCode !== 200) return result;
         response.body = await buffer(response.body as NodeJS.ReadableStream);
         if (!response.body.includes('ListBucketResult'))
-          throw new Error('the response is not from S3. Check any proxy');
+          throw Object.assign(new Error('invalid listing'), { code: 'the response is not from S3' });
         return result;
       },
     { step: 'deserialize', priority: 'low' },
