@@ -258,11 +258,11 @@ export class S3Target implements BackupTarget {
 
 /** The SDK gives up after about two seconds, but a server may ask clients to slow down for longer. */
 async function retryWhileThrottled<T>(send: () => Promise<T>, forMs: number): Promise<T> {
-  for (const end = unixMs() + forMs; ; ) {
+  for (const end = now() + forMs; ; ) {
     try {
       return await send();
     } catch (error) {
-      if (!THROTTLING_ERRORS.includes((error as Error).name) || unixMs() > end) throw error;
+      if (!THROTTLING_ERRORS.includes((error as Error).name) || now() > end) throw error;
     }
     await new Promise<void>((resolve) => setTimeout(resolve, 5 * RESUME_DELAY_MS));
   }
