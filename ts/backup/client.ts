@@ -17,11 +17,12 @@ import { decodeBackupReply, downloadBackup, encodeBackupRequest } from './proto/
 
 const POLL_PAUSE_MS = 20;
 
-/** Repeats a request until it is done. Resolves with the time of the restore point, if it asked for one. */
+/** Repeats a request until it is done. Resolves with the time of the restore point, or 0 for other requests. */
 export async function sendBackupControl(call: AdminCall, request: BackupControlRequest, group = META_GROUP) {
-  for (let next = request; ; next = next.type === 'point' ? { ...next, isPoll: true } : next) {
-    const frame = encodeBackupControlRequest(next, group);
-    const { backupControl: kind, backupControlReply: replyKind } = FRAME;
+const { backupControl: kind, backupControlReply: replyKind } = FRAME;
+let next = request;
+for (;;) {
+const frame = encodeBackupControlRequest(next, group);
     const reply = await call.send('the backup request', kind, replyKind, frame, decodeBackupControlReply, group);
     if (reply.state === 'done') return reply.timeMs ?? 0;
     if (reply.state === 'failed')
@@ -30,6 +31,7 @@ export async function sendBackupControl(call: AdminCall, request: BackupControlR
         reason: reply.problem,
         advice: 'remove the cause, and try again',
       });
+if (next.type === 'point') next = { ...next, isPoll: true };
     await call.sleep(POLL_PAUSE_MS);
   }
 }

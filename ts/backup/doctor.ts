@@ -1,5 +1,5 @@
 // The doctor's report on continuous backup.
-import { formatDuration } from '../base/format.js';
+import { formatDuration, formatTime } from '../base/format.js';
 import type { Check, Finding } from '../doctor/finding.js';
 import { type BackupStatus, hasOtherWriter } from '../proto/continuous-backup.js';
 
@@ -85,11 +85,12 @@ export function* targetFindings(backup: BackupStatus): Generator<Finding> {
       remedy: 'Check the storage, and any rule that deletes objects. This warning ends when the chain expires.',
     };
   }
-  if (ageMs !== undefined && nowMs - (verifiedAtMs ?? nowMs) > 2 * fullEveryMs + STALE_AFTER_MS) {
+  const unverifiedMs = verifiedAtMs === undefined ? 0 : nowMs - verifiedAtMs;
+  if (ageMs !== undefined && unverifiedMs > 2 * fullEveryMs + STALE_AFTER_MS) {
     yield {
       code: 'backup-unverified',
       severity: 'warning',
-      summary: `the current chain was last verified ${formatDuration(nowMs - (verifiedAtMs ?? nowMs))} ago`,
+      summary: `the current chain was last verified ${formatDuration(unverifiedMs)} ago`,
       explanation: 'reading it back takes too long, so damaged contents would not be noticed in time.',
       remedy: 'Check the bandwidth between the leader and the target, or lengthen --full-every.',
     };
@@ -101,5 +102,5 @@ export function formatBackupAge({ ageMs }: BackupStatus): string {
 }
 
 export function formatPeriod({ fromMs, toMs }: BackupStatus['ranges'][number]): string {
-  return `${new Date(fromMs).toISOString()} to ${new Date(toMs).toISOString()}`;
+  return `${formatTime(fromMs)} to ${formatTime(toMs)}`;
 }

@@ -36,19 +36,18 @@ function formatChain({ full, last, pointCount, bytes }: ChainSummary): string {
 }
 
 /** Returns the index of a location, and its restorable points if they are wanted. */
-async function readIndex(
-  catalog: Catalog,
-  wantsPoints = false,
-  mayRetry = true,
-): Promise<[PointIndex, RestorePoint[]]> {
-  const points: RestorePoint[] = [];
-  const index = await catalog.index(
-    {},
-    ({ point }, { kind }) => wantsPoints && kind === 'restorable' && points.push(point),
-  );
+async function readIndex(catalog: Catalog, wantsPoints = false): Promise<{ index: PointIndex; points: RestorePoint[] }> {
+  const listOnce = async () => {
+    const points: RestorePoint[] = [];
+    const index = await catalog.index({}, ({ point }, { kind }) => {
+      if (wantsPoints && kind === 'restorable') points.push(point);
+    });
+    return { index, points: points.sort((a, b) => a.timeMs - b.timeMs) };
+  };
+  let listing = await listOnce();
   // A listing is not atomic, so it may have missed a link of a chain that was being extended or pruned.
-  if (index.defects.length > 0 && mayRetry) return await readIndex(catalog, wantsPoints, false);
-  if (index.chains.length + index.defects.length > 0) return [index, points.sort((a, b) => a.timeMs - b.timeMs)];
+  if (listing.index.defects.length > 0) listing = await listOnce();
+  if (listing.index.chains.length + listing.index.defects.length > 0) return listing;
   throw new EraftError('ERAFT_DATA_MISSING', {
     summary: `${catalog.target.location} has no restore point`,
     advice: 'run eraft backup status to check the location and the first backup',
@@ -78,11 +77,12 @@ function formatHistory(index: PointIndex, { id, clusterId, forkedAtMs }: History
 }
 
 async function list(location: string, flags: CatalogFlags, io: Io): Promise<void> {
-  const [index, points] = await readIndex(new Catalog(openBackupTarget(location)), flags.points);
+  const { index, points } = await readIndex(new Catalog(openBackupTarget(location)), flags.points);
   const histories = historiesOf(index);
+  const newest = histories.at(-1);
   const result = {
-    clusterId: histories.at(-1)?.clusterId,
-    ...coverageOf(index.chainsOf(histories.at(-1)?.id ?? '')),
+    clusterId: newest?.clusterId,
+    ...coverageOf(newest === undefined ? [] : index.chainsOf(newest.id)),
     histories: histories.map(({ id, forkedAtMs }) => ({ id, ...coverageOf(index.chainsOf(id)), forkedAtMs })),
     chains: index.chains.map(chainToJson),
     problems: index.defects.map(({ description }) => description),
@@ -120,24 +120,30 @@ async function verifyChain(
 }
 
 /** Reads the files that are on branches of chains, or that follow a damaged one. */
-async function verifyOtherFiles({ catalog }: ChainLoader, checked: ReadonlySet<string>, end: number) {
+async function verifyOtherFiles(catalog: Catalog, index: PointIndex, checked: ReadonlySet<string>) {
+const end = Math.max(...historiesOf(index).map(({ last }) => last.sequence)) + 1;
   const problems: string[] = [];
   for await (const page of catalog.list({ end })) {
     for (const file of page.flatMap(({ increment, full }) => [increment, full])) {
       if (!file?.isIntact || checked.has(file.name)) continue;
       const damage = await damageOf(catalog.verify(file));
-      if (damage.length > 0) catalog.exclude(file);
-      problems.push(...damage);
+      if (damage === undefined) continue;
+catalog.exclude(file);
+problems.push(damage);
     }
   }
   return problems;
 }
 
-async function damageOf(check: Promise<void>): Promise<string[]> {
-  return await check.then(
-    () => [],
-    (error) => (isDamage(error) ? [error.message] : Promise.reject(error)),
-  );
+/** Returns the damage that `check` finds, if any. Other failures are rethrown. */
+async function damageOf(check: Promise<void>): Promise<string | undefined> {
+  try {
+    await check;
+    return undefined;
+  } catch (error) {
+    if (isDamage(error)) return error.message;
+    throw error;
+  }
 }
 
 /** Returns the chain from which a point is restored. It ends at that point, even if it also has another branch. */
@@ -154,21 +160,21 @@ async function summaryOf(loader: ChainLoader, found: FoundPoint): Promise<ChainS
 async function verify(location: string, flags: CatalogFlags, io: Io): Promise<void> {
   const loader = new ChainLoader(openBackupTarget(location), { ignoresDamageMarkers: true });
   const latest = flags.latest || flags.history ? await loader.find({ historyId: flags.history }) : undefined;
-  const index = latest?.index ?? (await readIndex(loader.catalog))[0];
+  const index = latest?.index ?? (await readIndex(loader.catalog)).index;
   const summaries = latest === undefined ? index.chains : [await summaryOf(loader, latest)];
   const problems = new Set(latest === undefined ? index.defects.map(({ description }) => description) : []);
-  const [chains, checked]: [object[], Set<string>] = [[], new Set()];
+  const chains: object[] = [];
+const checked = new Set<string>();
   await withReaderLease(loader.catalog.target, summaries[0]?.full.point.sequence ?? 0, async () => {
     for (const summary of summaries) {
       const found = { historyId: summary.full.historyId, point: summary.last, index };
-      const [damage] = await damageOf(verifyChain(loader, found, summary, checked, io));
+      const damage = await damageOf(verifyChain(loader, found, summary, checked, io));
       if (damage !== undefined) problems.add(damage);
       chains.push({ ...chainToJson(summary), verified: damage === undefined });
       if (!flags.json)
         await write(io.stdout, `${formatChain(summary)}: ${damage === undefined ? 'verified' : 'damaged'}\n`);
     }
-    const end = latest === undefined ? Math.max(...historiesOf(index).map(({ last }) => last.sequence)) + 1 : 0;
-    for (const problem of await verifyOtherFiles(loader, checked, end)) problems.add(problem);
+if (latest === undefined) for (const problem of await verifyOtherFiles(loader.catalog, index, checked)) problems.add(problem);
     // The cluster finds the markers in its next listing. The location may be read-only.
     await loader.catalog.writeDamageMarkers().catch(async () => {
       await write(

@@ -2,11 +2,7 @@
 import { EraftError } from '../../base/errors.js';
 import { formatCount } from '../../base/format.js';
 import type { CliCommand } from '../../cli/command.js';
-import {
-  addClientFlags,
-  type ChangeFlags,
-  withClient,
-} from '../../cli/commands/client-options.js';
+import { addClientFlags, type ChangeFlags, withClient } from '../../cli/commands/client-options.js';
 import { backupTotals, warnOfUnconfirmedUsers } from '../../cli/commands/inspect.js';
 import { type Io, write } from '../../cli/io.js';
 import { commitPartialFile, discardPartialFile } from '../../cli/partial-file.js';
@@ -14,44 +10,44 @@ import type { Client } from '../../client/client.js';
 import type { InspectedSnapshot } from '../../storage/offline-tools.js';
 import { addBackupCatalogCommands } from './backup-catalog.js';
 import { addContinuousBackupCommands } from './continuous-backup.js';
-import { type BackupOutput, resolveBackupTarget } from './output.js';
+import { type BackupOutput, resolveBackupOutput } from './output.js';
 
 /** The maximum number of download attempts when the transfer is interrupted. */
 const ATTEMPTS_MAX = 5;
 
 async function backup(destination: string, flags: ChangeFlags, io: Io): Promise<void> {
-  const target = resolveBackupTarget(destination, flags.force === true, io);
-  if (target.kind === 'stream') {
-    await withClient(flags, io, (client) => target.write(client.backup()));
+  const output = resolveBackupOutput(destination, flags.force === true, io);
+  if (output.kind === 'stream') {
+    await withClient(flags, io, (client) => output.write(client.backup()));
     await write(
       io.stderr,
-      `eraft: backup written to ${target.name} but not verified; run eraft inspect on the saved file to verify it\n`,
+      `eraft: backup written to ${output.name} but not verified; run eraft inspect on the saved file to verify it\n`,
     );
     return;
   }
   try {
-    await withClient(flags, io, (client) => download(client, target, io));
+    await withClient(flags, io, (client) => download(client, output, io));
     const { inspectBackup } = await import('../../storage/offline-tools.js');
-    const { snapshots, defect } = await inspectBackup(target.partialPath);
+    const { snapshots, defect } = await inspectBackup(output.partialPath);
     if (defect !== undefined)
       throw new EraftError('ERAFT_DATA_DAMAGED', `the backup received from the node is incomplete: ${defect}`);
-    commitPartialFile(target);
-    await write(io.stdout, `${target.path}: ${formatBackupSummary(snapshots)}; verified\n`);
+    commitPartialFile(output);
+    await write(io.stdout, `${output.path}: ${formatBackupSummary(snapshots)}; verified\n`);
     await warnOfUnconfirmedUsers(snapshots, io);
   } catch (error) {
-    discardPartialFile(target);
+    discardPartialFile(output);
     throw error;
   }
 }
 
 function formatBackupSummary(snapshots: readonly InspectedSnapshot[]): string {
   const { count, keys, bytes, revision } = backupTotals(snapshots);
-  const extent = snapshots.length === 1 ? `index ${snapshots[0]?.index}` : `${formatCount(count, 'shard')}`;
+  const extent = snapshots.length === 1 ? `index ${snapshots[0]?.index}` : formatCount(count, 'shard');
   return `${extent}, revision ${revision}, ${formatCount(keys, 'key')}, ${bytes} bytes`;
 }
 
 /** Downloads the backup from any node. If the transfer is interrupted, it starts over, possibly from another node. */
-async function download(client: Client, target: BackupOutput, io: Io): Promise<void> {
+async function download(client: Client, output: BackupOutput, io: Io): Promise<void> {
   for (let attempt = 1; ; attempt++) {
     let receivedData = false;
     const bytes = async function* (): AsyncGenerator<Uint8Array> {
@@ -61,7 +57,7 @@ async function download(client: Client, target: BackupOutput, io: Io): Promise<v
       }
     };
     try {
-      await target.write(bytes());
+      await output.write(bytes());
       return;
     } catch (error) {
       if (!EraftError.is(error) || !error.retryable || attempt === ATTEMPTS_MAX) throw error;

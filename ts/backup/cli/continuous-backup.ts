@@ -27,7 +27,7 @@ function parsePeriod(name: string, text: string | undefined): number | undefined
   return text === undefined ? undefined : parseDuration(name, text, advice, BACKUP_PERIOD_MS_MIN);
 }
 
-/** Returns false if the user declines a shorter retention that would delete restore points. It asks only on a terminal. */
+/** Returns false if the user declines a shorter retention that deletes restore points. It asks only on a terminal. */
 async function confirmRetention(
   backup: BackupStatus | null,
   target: string,
@@ -37,12 +37,12 @@ async function confirmRetention(
 ) {
   const isInUse = backup?.target === target;
   if (isInUse && retentionMs >= backup.retentionMs) return true;
-  // Only this machine can tell what another location holds, if it can read it.
+  // The cluster reports only on the location in use. Another one is read from this machine, if it has access.
   const readOldest = () => oldestBackup(openBackupTarget(target), AbortSignal.timeout(5_000)).catch(() => undefined);
   const toMs = (backup?.nowMs ?? Date.now()) - retentionMs;
-  const period = { fromMs: (isInUse ? backup.ranges[0]?.fromMs : (await readOldest())?.point.timeMs) ?? toMs, toMs };
-  if (period.fromMs >= period.toMs) return true;
-  const effect = `a retention of ${formatDuration(retentionMs)} deletes the restore points from ${formatPeriod(period)}`;
+  const fromMs = isInUse ? backup.ranges[0]?.fromMs : (await readOldest())?.point.timeMs;
+  if (fromMs === undefined || fromMs >= toMs) return true;
+  const effect = `a retention of ${formatDuration(retentionMs)} deletes the restore points from ${formatPeriod({ fromMs, toMs })}`;
   await write(io.stderr, `eraft: ${effect}\n`);
   if (flags.yes === true || io.stdin.isTTY !== true || io.stderr.isTTY !== true) return true;
   return /^y(es)?$/i.test(await prompt(io, 'Continue? [y/N] '));

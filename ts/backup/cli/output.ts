@@ -15,7 +15,7 @@ type ByteStream = AsyncIterable<Uint8Array>;
  *
  * @throws EraftError ERAFT_IO if the destination cannot be written. An error from `bytes` is rethrown unchanged.
  */
-export type BackupWriter = (bytes: ByteStream) => Promise<void>;
+type BackupWriter = (bytes: ByteStream) => Promise<void>;
 
 export type BackupOutput =
   | { readonly kind: 'stream'; readonly name: string; readonly write: BackupWriter }
@@ -24,7 +24,7 @@ export type BackupOutput =
 const STDOUT_PATHS = ['-', '/dev/stdout', '/dev/fd/1', '/proc/self/fd/1'];
 
 /** @throws UsageError if the destination is a terminal, a directory, or an existing file and `force` is false. */
-export function resolveBackupTarget(destination: string, force: boolean, { stdout }: Io): BackupOutput {
+export function resolveBackupOutput(destination: string, force: boolean, { stdout }: Io): BackupOutput {
   if (STDOUT_PATHS.includes(destination)) {
     if (stdout.isTTY === true)
       throw new UsageError(
