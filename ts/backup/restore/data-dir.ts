@@ -37,7 +37,7 @@ const RESTORING_FILE = 'restoring';
 const USED_OPTIONS = OPTIONS.filter(({ name }) => ['dir', 'id', 'peers', 'clusterName', 'join'].includes(name));
 
 /** The node and the cluster for which the data directory is created. */
-interface RestoreTarget {
+interface Destination {
   readonly dataDir: string;
   readonly id: number;
   readonly nodeIds: readonly number[];
@@ -46,11 +46,11 @@ interface RestoreTarget {
 }
 
 /**
- * Reads the target from the same flags, environment variables and file that `eraft serve` uses.
+ * Reads the destination from the same flags, environment variables and file that `eraft serve` uses.
  *
  * @throws UsageError
  */
-function resolveRestoreTarget(flags: DataDirFlags, { environment }: Io): RestoreTarget {
+function resolveDestination(flags: DataDirFlags, { environment }: Io): Destination {
   const settings = loadSettings({ flags, environment, file: flags.config ?? environment.ERAFT_CONFIG }, USED_OPTIONS);
   const settingValue = <T>(name: string): T => settings.get(name)?.value as T;
   if (settings.get('dir')?.source === 'default')
@@ -133,7 +133,7 @@ function explainDiskError(cause: unknown, dir: string, dirSetting: string): unkn
 /** @param options.isTemporary - The directory only serves as a source of keys, so it needs no locks. */
 export async function createDataDir(
   { full, increments, snapshots }: Pick<Backup, 'full' | 'increments' | 'snapshots'>,
-  { dataDir: dir, id, nodeIds, bootstrapId }: RestoreTarget,
+  { dataDir: dir, id, nodeIds, bootstrapId }: Destination,
   options: {
     readonly keepRemainingTtls: boolean | undefined;
     readonly isTemporary: boolean;
@@ -156,7 +156,7 @@ export async function createDataDir(
   }
 }
 
-function formatResult(backup: Backup, { dataDir, id, nodeIds }: RestoreTarget): string {
+function formatResult(backup: Backup, { dataDir, id, nodeIds }: Destination): string {
   const { keys, revision } = backupTotals(backup.snapshots);
   const [contents, sameSource] = backup.isFromLocation
     ? [describePoint(backup), `with --at ${pointToJson(backup).time}`]
@@ -165,7 +165,7 @@ function formatResult(backup: Backup, { dataDir, id, nodeIds }: RestoreTarget): 
   return `restored ${contents} into ${dataDir} for node ${id} of a new cluster${hint}`;
 }
 
-/** Files come and go while the storage engine writes them. */
+/** Estimates the size for the status line. Errors are ignored, because the storage engine is changing the files. */
 function directoryBytes(dir: string): number {
   try {
     const names = readdirSync(dir, { recursive: true, encoding: 'utf8' });
@@ -181,14 +181,15 @@ export async function restoreIntoDataDir(
   io: Io,
   temporary: TemporaryDirectory,
 ): Promise<ExitCode> {
-  const target = resolveRestoreTarget(flags, io);
+  const destination = resolveDestination(flags, io);
   const backup = await fetchBackup(source, flags, io, temporary);
   requireCurrentUsers(backup.snapshots, flags);
   const options = { keepRemainingTtls: flags.keepRemainingTtls, isTemporary: false };
-  const describe = () => `restoring ${describePoint(backup)}: ${formatBytes(directoryBytes(target.dataDir))} written`;
-  await withStatusLine(io, describe, createDataDir(backup, target, options));
-  const result = { point: pointToJson(backup), dataDir: target.dataDir, node: target.id };
-  await writeResultLine(io, flags, result, formatResult(backup, target));
+  const describe = () =>
+    `restoring ${describePoint(backup)}: ${formatBytes(directoryBytes(destination.dataDir))} written`;
+  await withStatusLine(io, describe, createDataDir(backup, destination, options));
+  const result = { point: pointToJson(backup), dataDir: destination.dataDir, node: destination.id };
+  await writeResultLine(io, flags, result, formatResult(backup, destination));
   await reportReadLeases(backup.snapshots, io);
   return EXIT.ok;
 }

@@ -18,6 +18,8 @@ const POLL_MS = 500;
 const PLACEMENT_QUIET_MS = 15_000;
 
 /**
+ * Raises the cluster's revisions above those of the backup, and recreates the backup's shards and users.
+ *
  * @param isEmpty - If false, only the revisions are raised.
  * @param notify - Receives one line for each thing that was done or left out.
  */
@@ -61,15 +63,23 @@ async function spreadShards(client: Client, snapshots: readonly InspectedSnapsho
   // Without force, five voters would refuse the first split, which gives each shard the default number of replicas.
   for (const start of starts)
     await cluster.split(Buffer.from(start, 'hex'), { force: true, timeoutMs: CLUSTER_CHANGE_TIMEOUT_MS });
-  for (let [lastPlacement, quietMs] = ['', 0]; quietMs < PLACEMENT_QUIET_MS; await delay(POLL_MS)) {
+await waitForPlacement(cluster, nodeIds);
+  const replicas = formatCount((await cluster.shards()).shards[0]?.nodes.length ?? 0, 'replica');
+  notify(`split the cluster into the ${starts.length + 1} shards of the backup, with ${replicas} each`);
+}
+
+/** Waits until the replicas are spread evenly over the nodes, or have stopped moving. */
+async function waitForPlacement(cluster: Client['cluster'], nodeIds: readonly number[]): Promise<void> {
+let lastPlacement: unknown;
+let quietMs = 0;
+while (quietMs < PLACEMENT_QUIET_MS) {
     const placement = (await cluster.shards()).shards.map(({ nodes }) => nodes);
     const counts = nodeIds.map((id) => placement.filter((nodes) => nodes.includes(id)).length);
     if (Math.max(...counts) - Math.min(...counts) <= 1) break;
-    quietMs = JSON.stringify(placement) === lastPlacement ? quietMs + POLL_MS : 0;
-    lastPlacement = JSON.stringify(placement);
-  }
-  const replicas = formatCount((await cluster.shards()).shards[0]?.nodes.length ?? 0, 'replica');
-  notify(`split the cluster into the ${starts.length + 1} shards of the backup, with ${replicas} each`);
+    quietMs = isDeepStrictEqual(placement, lastPlacement) ? quietMs + POLL_MS : 0;
+    lastPlacement = placement;
+await delay(POLL_MS);
+}
 }
 
 /** Returns false if the cluster has a different user with the same name. */
@@ -79,7 +89,8 @@ async function restoreUser({ users }: Client, { name, rights, tokens }: StoredUs
   if (!isDeepStrictEqual(existingRights, rights)) return false;
   for (const { hash, expiresAt } of tokens) {
     const ttlMs = expiresAt === null ? undefined : Math.ceil(expiresAt - Date.now());
-    if ((ttlMs ?? 1) > 0 && !existingTokens.some(({ id }) => id === tokenIdFromHash(hash)))
+const hasExpired = ttlMs !== undefined && ttlMs <= 0;
+if (!hasExpired && !existingTokens.some(({ id }) => id === tokenIdFromHash(hash)))
       await users.restoreToken(name, hash, ttlMs);
   }
   return true;

@@ -33,13 +33,9 @@ export async function filterChain(
   const fits = (): boolean => samples.length <= SAMPLES_PER_LIMIT;
   let users: Uint8Array | undefined;
   async function* filterFile(name: string, file: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
-    const filter = new (loadAddon().BackupFilter)(
-      name,
-      first,
-      end,
-      sampleBytes,
-      Math.floor(Math.random() * sampleBytes),
-    );
+    // With a random start, files that are smaller than `sampleBytes` also get their share of the samples.
+    const sampleOffset = Math.floor(Math.random() * sampleBytes);
+    const filter = new (loadAddon().BackupFilter)(name, first, end, sampleBytes, sampleOffset);
     for await (const chunk of file) {
       const output = callNative(() => filter.push(chunk));
       for (const key of filter.takeSamples()) samples.push(key);

@@ -17,10 +17,12 @@ import { createDataDir } from './data-dir.js';
 import { filterChain, SAMPLES_PER_LIMIT } from './filter.js';
 import { type BackupFiles, inspectFile } from './source.js';
 
+/** One key range of a backup, unpacked into a temporary store. */
 export interface Part {
   readonly range: KeyRange;
   readonly store: KeyValue;
   readonly isLast: boolean;
+  /** The headers and the encoded user table of the whole backup, which are the same in every part. */
   readonly snapshots: readonly InspectedSnapshot[];
   readonly users: Uint8Array | undefined;
 }
@@ -54,7 +56,7 @@ export async function* unpackParts(files: BackupFiles, range: KeyRange, options:
     await mkdir(filesDir);
     return await filterChain(files, part, filesDir, bytesMax);
   };
-  onStep('reading the backup', true);
+  onStep('reading the backup', /* readsFiles */ true);
   const firstPass = await download(range, await partBytesMax(files, options));
   const ranges = firstPass.paths === undefined ? divide(range, firstPass.samples) : [range];
   if (ranges.length > 1)
@@ -63,14 +65,14 @@ export async function* unpackParts(files: BackupFiles, range: KeyRange, options:
     );
   for (const [index, part] of ranges.entries()) {
     const name = ranges.length === 1 ? 'the keys' : `part ${index + 1} of ${ranges.length}`;
-    onStep(`reading ${name}`, true);
+    onStep(`reading ${name}`, /* readsFiles */ true);
     const [full = '', ...increments] = firstPass.paths ?? (await download(part)).paths ?? [];
-    onStep(`unpacking ${name}`, false);
+    onStep(`unpacking ${name}`, /* readsFiles */ false);
     const snapshots = await inspectFile(increments.at(-1) ?? full, files.names.at(-1));
     const { store, close } = await openStore({ full, increments, snapshots }, dataDir, options);
     try {
       await rm(filesDir, { recursive: true });
-      onStep(`restoring ${name}`, false);
+      onStep(`restoring ${name}`, /* readsFiles */ false);
       yield { range: part, store, isLast: index === ranges.length - 1, snapshots, users: firstPass.users };
     } finally {
       await close();
@@ -102,8 +104,8 @@ function divide(range: KeyRange, samples: Buffer[]): KeyRange[] {
 
 async function openStore(backup: Parameters<typeof createDataDir>[0], dir: string, { keepRemainingTtls }: PartOptions) {
   const clusterName = 'restore';
-  const target = { dataDir: dir, id: 1, nodeIds: [1], bootstrapId: computeBootstrapId(clusterName, [1]) };
-  await createDataDir(backup, target, { keepRemainingTtls, isTemporary: true, limits: STORE_LIMITS });
+  const destination = { dataDir: dir, id: 1, nodeIds: [1], bootstrapId: computeBootstrapId(clusterName, [1]) };
+  await createDataDir(backup, destination, { keepRemainingTtls, isTemporary: true, limits: STORE_LIMITS });
   const { KvNode } = await import('../../kv/kv-node.js');
   // The temporary store is scanned once, so a large cache would only use memory.
   const node = await KvNode.open({ dir, clusterName, memoryBytes: MEMORY_BYTES_MIN, storage: STORE_LIMITS });

@@ -108,7 +108,7 @@ class RunningClusterRestore {
     this.#io = io;
   }
 
-  /** It is called again with another chain if a file turns out to be damaged. */
+  /** Restores the keys and reports the result. It is called again with another chain if a file is damaged. */
   async run(files: BackupFiles, point: SourcePoint, dir: string): Promise<ExitCode> {
     const { tempSpace: spaceBytes, keepRemainingTtls, dryRun } = this.#flags;
     let describe = (): string => '';
@@ -143,7 +143,7 @@ class RunningClusterRestore {
     }
   }
 
-  /** Checks that the restore is what the user meant, records its event, and returns the options that resume it. */
+  /** Checks that the restore is what the user meant, records its event, and prepares a cluster that takes the place of another. Returns the options that resume the restore. */
   async #begin(part: Part, point: SourcePoint): Promise<string[]> {
     const [client, { all, prefix, merge, replace = false, dryRun, at, fromOtherCluster }] = [this.#client, this.#flags];
     const origin = part.snapshots.find(({ cluster }) => cluster !== undefined)?.cluster ?? 'unknown';
@@ -192,8 +192,8 @@ class RunningClusterRestore {
           `the file may be from a copy of this cluster: node ${madeBy.node} made it, but ${errorMessage(error)}`,
       );
     if (historyId === undefined || this.#flags.history !== undefined) return undefined;
-    const { history = historyId } = (await cluster.backupStatus().catch(() => null)) ?? {}; // The user may lack the right.
-    if (history === historyId) return undefined;
+    const history = (await cluster.backupStatus().catch(() => null))?.history; // The user may lack the permission.
+if (history === undefined || history === historyId) return undefined;
     return `the backup has history ${historyId}, but the cluster writes history ${history}, so it may be that of a copy`;
   }
 

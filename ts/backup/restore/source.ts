@@ -1,5 +1,4 @@
-// Turns the source of `eraft restore`, which is a backup location, a file or a pipe, into local files or
-// into streams.
+// Turns the source of `eraft restore`, which is a backup location, a file or a pipe, into local files or streams.
 import { createReadStream, statSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { basename, join } from 'node:path';
@@ -13,9 +12,11 @@ import { withStatusLine } from '../../cli/progress.js';
 import type { TemporaryDirectory } from '../../cli/temporary-directory.js';
 import type { InspectedSnapshot } from '../../storage/offline-tools.js';
 import type { BackupOrigin } from '../proto/content.js';
-import type { Chain, ChainLoader, FoundPoint } from '../target/chain-loader.js';
+import { type Chain, ChainLoader, type FoundPoint } from '../target/chain-loader.js';
 import { coverageOf } from '../target/point-index.js';
 import { parseTime } from './time.js';
+import { toFileError } from '../target/directory-target.js';
+import { openBackupTarget } from '../target/location.js';
 
 export interface SourceFlags {
   readonly at?: string;
@@ -89,30 +90,30 @@ export async function inspectFile(path: string, name = path): Promise<readonly I
   }
 }
 
-async function readFile(path: string, name = path): Promise<Backup> {
+async function backupOfFile(path: string, name = path): Promise<Backup> {
   const snapshots = await inspectFile(path, name);
   const { createdAtMs: timeMs, origin: madeBy } = snapshots[0] ?? {};
   return { full: path, increments: [], snapshots, isFromLocation: false, timeMs, madeBy };
 }
 
 /** Saves the input first, because a backup is read twice: to verify it and to restore it. */
-async function readPipe(input: Readable, name: string, temporary: TemporaryDirectory): Promise<Backup> {
+async function backupOfPipe(input: Readable, name: string, temporary: TemporaryDirectory): Promise<Backup> {
   const path = join(temporary.path(), 'backup.snap');
   await writeFile(path, input, { mode: 0o600 }).catch((cause: unknown) => {
     const advice = 'if the disk is full, set TMPDIR to a directory with more space';
     throw new EraftError('ERAFT_IO', { summary: `cannot copy ${name} to ${path}`, advice }, { cause });
   });
-  return readFile(path, name);
+  return backupOfFile(path, name);
 }
 
-function readFileOrPipe(source: string, { stdin }: Io, temporary: TemporaryDirectory): Promise<Backup> {
+function backupOfFileOrPipe(source: string, { stdin }: Io, temporary: TemporaryDirectory): Promise<Backup> {
   if (STDIN_PATHS.includes(source)) {
-    if (stdin.isTTY !== true) return readPipe(stdin, 'standard input', temporary);
+    if (stdin.isTTY !== true) return backupOfPipe(stdin, 'standard input', temporary);
     throw new UsageError('cannot read a backup from a terminal', 'a backup is binary data', 'redirect the input');
   }
   if (statSync(source, { throwIfNoEntry: false })?.isFIFO())
-    return readPipe(createReadStream(source), source, temporary);
-  return readFile(resolveRealPath(source));
+    return backupOfPipe(createReadStream(source), source, temporary);
+  return backupOfFile(resolveRealPath(source));
 }
 
 /** Returns a warning if the chosen point may lack more writes than the user expects. */
@@ -144,9 +145,7 @@ function withLocationAdvice(error: unknown): never {
   throw reworded(error, { advice: 'run eraft backup list to see what can be restored' });
 }
 
-async function findPoint(location: string, flags: SourceFlags, io: Io): Promise<[ChainLoader, FoundPoint]> {
-  const { ChainLoader } = await import('../target/chain-loader.js');
-  const { openBackupTarget } = await import('../target/location.js');
+async function findPoint(location: string, flags: SourceFlags, io: Io): Promise<{ loader: ChainLoader; found: FoundPoint }> {
   const loader = new ChainLoader(openBackupTarget(location));
   const atMs = flags.at === undefined ? undefined : parseTime('--at', flags.at);
   const search = loader.find({ atMs, historyId: flags.history }).catch(withLocationAdvice);
@@ -159,7 +158,7 @@ async function findPoint(location: string, flags: SourceFlags, io: Io): Promise<
       : undefined,
   ];
   for (const warning of warnings) if (warning !== undefined) await write(io.stderr, `eraft: warning: ${warning}\n`);
-  return [loader, found];
+  return { loader, found };
 }
 
 function withProgress(names: readonly string[], totalBytes: number, readEach: BackupFiles['readEach']): BackupFiles {
@@ -188,7 +187,7 @@ export function filesOfChain(loader: ChainLoader, chain: Chain): BackupFiles {
 }
 
 /** Calls `use` with the chain of a point, and again with another chain if that one turns out to be damaged. */
-function withChain<T>([loader, found]: [ChainLoader, FoundPoint], io: Io, use: (files: BackupFiles) => Promise<T>) {
+function withChain<T>(loader: ChainLoader, found: FoundPoint, io: Io, use: (files: BackupFiles) => Promise<T>) {
   const onDamage = ({ message }: Error) =>
     io.stderr.write(`eraft: warning: using an older chain, because ${message}\n`);
   return loader.withChain(found, (chain) => use(filesOfChain(loader, chain)), onDamage).catch(withLocationAdvice);
@@ -203,17 +202,16 @@ const sourcePointOf = ({ index, historyId, point: { startedAtMs, timeMs } }: Fou
 });
 
 async function download(location: string, flags: SourceFlags, io: Io, temporary: TemporaryDirectory): Promise<Backup> {
-  const { toFileError } = await import('../target/directory-target.js');
-  const point = await findPoint(location, flags, io);
+  const { loader, found } = await findPoint(location, flags, io);
   const dir = temporary.path();
-  return await withChain(point, io, async (files) => {
+  return await withChain(loader, found, io, async (files) => {
     const saving = files.readEach((name, file) => writeFile(join(dir, name), file, { mode: 0o600 }));
     await withStatusLine(io, () => `downloading: ${files.describeProgress()}`, saving).catch((error) => {
       throw toFileError(`download the backup to ${dir}`, error);
     });
     const [full = '', ...increments] = files.names.map((name) => join(dir, name));
     const snapshots = await inspectFile(increments.at(-1) ?? full, files.names.at(-1));
-    return { full, increments, snapshots, ...sourcePointOf(point[1]) };
+    return { full, increments, snapshots, ...sourcePointOf(found) };
   });
 }
 
@@ -244,14 +242,14 @@ export async function withBackupFiles<T>(
       backup,
     );
   }
-  const [loader, found] = await findPoint(source, flags, io);
+  const { loader, found } = await findPoint(source, flags, io);
   if (found.index.histories.size > 1 && flags.history === undefined)
     throw new UsageError(
       'the location has several histories',
       'the newest restore point may be that of a copy of the cluster, such as a staging system',
       'choose one with --history; eraft backup status shows the one that a cluster writes',
     );
-  return await withChain([loader, found], io, (files) => use(files, sourcePointOf(found)));
+  return await withChain(loader, found, io, (files) => use(files, sourcePointOf(found)));
 }
 
 /** Returns the newest backup in `source` that is not after the time `flags.at`, as local files. */
@@ -265,7 +263,7 @@ export async function fetchBackup(
   if (isLocation(source)) return download(source, flags, io, temporary);
   if (flags.history !== undefined)
     throw new UsageError('--history needs a backup location', 'a file holds only one state', 'remove --history');
-  const backup = await readFileOrPipe(source, io, temporary);
+  const backup = await backupOfFileOrPipe(source, io, temporary);
   if (atMs === undefined || (backup.timeMs !== undefined && backup.timeMs <= atMs)) return backup;
   throw new UsageError(
     `the file cannot be restored to ${formatTime(atMs)}`,
