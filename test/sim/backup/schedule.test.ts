@@ -346,11 +346,11 @@ test('a restore goes around a full backup that cannot be read, and an outage of 
 test('a requested point is confirmed only when it can be restored, and fails if the target cannot be listed', async () => {
   const { world, cluster, target, runFor } = await startSchedule();
   target.objects.delete(world.files()[0] ?? '');
-  const restored = cluster.requests.get(1, false).outcome.then(() => world.restore());
+  const restored = cluster.requests.getOrCreate(1, false).outcome.then(() => world.restore());
   await runFor(1_000);
   assert.equal((await restored).state, cluster.state);
   target.intercept = (operation) => assert.notEqual(operation, 'list');
-  const outcomes = [cluster.requests.get(2, false).outcome, cluster.requests.get(3, true).outcome];
+  const outcomes = [cluster.requests.getOrCreate(2, false).outcome, cluster.requests.getOrCreate(3, true).outcome];
   await runFor(5_000);
   assert.deepEqual(
     (await Promise.all(outcomes)).map(({ state }) => state),

@@ -15,6 +15,7 @@ export type BackupControlRequest =
       readonly type: 'point';
       readonly id: number;
       readonly isFull: boolean;
+      /** True in a repetition, and in the request of a stopping node. Neither is audited. */
       readonly isPoll: boolean;
       readonly stoppingNode?: number;
     }
@@ -68,9 +69,9 @@ const REQUEST_FIELDS = {
 };
 const isRequest = isTaggedUnion('type', REQUEST_FIELDS);
 const isReply = isTaggedUnion('state', {
-pending: {},
-done: { timeMs: isOptional(isNonNegativeInteger) },
-failed: { problem: isString },
+  pending: {},
+  done: { timeMs: isOptional(isNonNegativeInteger) },
+  failed: { problem: isString },
 });
 
 export function encodeBackupControlRequest(request: BackupControlRequest, group = META_GROUP): Uint8Array {

@@ -11,6 +11,7 @@ export type BackupEventType =
   `backup-${'full' | 'failed' | 'resumed' | 'gap' | 'damaged' | 'expired' | 'other-history'}`;
 export type ReportEvent = (type: BackupEventType, message: string) => void;
 
+/** Remembers the current problem of each activity. */
 export class Activities {
   readonly #problems = new Map<Activity, string>();
   readonly #report: ReportEvent;

@@ -25,7 +25,7 @@ const EVICTION_IDLE_MS = 2_000;
 const CHUNK_BYTES = 512 * 1024;
 
 /** The state of one backup, from its first request to its last. */
-class BackupSession {
+class Download {
   /** True if a peer is fetching one shard. False if a client is fetching a whole backup. */
   readonly isSingleShard: boolean;
   lastRequestAt = 0;
@@ -36,7 +36,7 @@ class BackupSession {
    */
   #lastRequest: PendingRequest | null = null;
   #timeoutReason: string | null = null;
-  /** True once all data has been read. The session is kept in case the last response was lost. */
+  /** True once all data has been read. The download is kept in case the last response was lost. */
   isFinished = false;
   readonly #source: ByteStream;
   #nextChunkIndex = 0;
@@ -73,7 +73,7 @@ class BackupSession {
   }
 
   close(): void {
-    // ends the stream, and ignores a failure of a read that is still in progress
+    // The failure of a read that is still in progress no longer matters.
     this.#source.return().catch(() => undefined);
   }
 
@@ -99,7 +99,7 @@ type BackupHandlerDeps = Pick<ServiceParts, 'cluster' | 'clock' | 'forwarder'>;
 export class BackupHandler {
   readonly #deps: BackupHandlerDeps;
   readonly #source: BackupSource;
-  readonly #sessions = new Map<number, BackupSession>();
+  readonly #downloads = new Map<number, Download>();
 
   constructor(deps: BackupHandlerDeps, source: BackupSource) {
     this.#deps = deps;
@@ -122,25 +122,25 @@ export class BackupHandler {
     const respond = (data: Uint8Array): void =>
       pending.reply(encodeBackupReply({ node: cluster.nodeId, data }, pending.group, pending.requestId));
     if (request.action === 'cancel') {
-      this.#closeSession(id);
+      this.#closeDownload(id);
       respond(new Uint8Array(0));
       return;
     }
-    const session = this.#sessions.get(id) ?? this.#openSession(request, pending.group);
-    session.onRequest(pending, clock.now());
-    session.getChunk(request.chunkIndex).then(respond, (error: EraftError) => {
-      this.#closeSession(id);
+    const download = this.#downloads.get(id) ?? this.#openDownload(request, pending.group);
+    download.onRequest(pending, clock.now());
+    download.getChunk(request.chunkIndex).then(respond, (error: EraftError) => {
+      this.#closeDownload(id);
       pending.reject(error);
     });
   }
 
   /** Closes the backups that have exceeded `IDLE_TIMEOUT_MS`. Called periodically. */
   tick(now: number): void {
-    for (const [id, { lastRequestAt }] of this.#sessions)
-      if (now - lastRequestAt > IDLE_TIMEOUT_MS) this.#closeSession(id);
+    for (const [id, { lastRequestAt }] of this.#downloads)
+      if (now - lastRequestAt > IDLE_TIMEOUT_MS) this.#closeDownload(id);
   }
 
-  #openSession({ backupId: id, chunkIndex, shard }: FetchChunk, group: number): BackupSession {
+  #openDownload({ backupId: id, chunkIndex, shard }: FetchChunk, group: number): Download {
     if (chunkIndex !== 0) throw backupLostError();
     const isSingleShard = shard !== undefined;
     if (this.#activeCount(isSingleShard) >= BACKUPS_MAX) this.#evictIdle();
@@ -150,27 +150,27 @@ export class BackupHandler {
         `this node is already serving the maximum of ${BACKUPS_MAX} backups. Retry later`,
       );
     }
-    // The source retries an unavailable shard only while the session is still open.
-    const isStillOpen = (): boolean => this.#sessions.get(id) === session;
+    // The source retries an unavailable shard only while the download is still open.
+    const isStillOpen = (): boolean => this.#downloads.get(id) === download;
     const onWaitingFor = (awaited: number | undefined): void =>
-      session.setTimeoutReason(awaited === undefined || awaited === META_GROUP ? null : shardTimeoutReason(awaited));
-    const session: BackupSession = new BackupSession(
+      download.setTimeoutReason(awaited === undefined || awaited === META_GROUP ? null : shardTimeoutReason(awaited));
+    const download: Download = new Download(
       shard === undefined
         ? this.#source.streamAll(isStillOpen, onWaitingFor)
         : this.#source.streamLocalShard(shard.snapshotId, group, shard.content),
       isSingleShard,
     );
-    this.#sessions.set(id, session);
-    return session;
+    this.#downloads.set(id, download);
+    return download;
   }
 
   /** Closes the backups of disconnected clients, and all but one of each client's idle backups. */
   #evictIdle(): void {
     const now = this.#deps.clock.now();
     const idleRequesters = new Set<Requester | null>();
-    for (const [id, { requester, lastRequestAt, isSingleShard, isFinished }] of this.#sessions) {
+    for (const [id, { requester, lastRequestAt, isSingleShard, isFinished }] of this.#downloads) {
       const isIdle = !isSingleShard && !isFinished && now - lastRequestAt > EVICTION_IDLE_MS;
-      if (requester?.alive === false || (isIdle && idleRequesters.has(requester))) this.#closeSession(id);
+      if (requester?.alive === false || (isIdle && idleRequesters.has(requester))) this.#closeDownload(id);
       else if (isIdle) idleRequesters.add(requester);
     }
   }
@@ -180,14 +180,14 @@ export class BackupHandler {
    * for single-shard backups on other nodes, so a shared limit could deadlock.
    */
   #activeCount(isSingleShard: boolean): number {
-    return [...this.#sessions.values()].filter(
-      (session) => !session.isFinished && session.isSingleShard === isSingleShard,
+    return [...this.#downloads.values()].filter(
+      (download) => !download.isFinished && download.isSingleShard === isSingleShard,
     ).length;
   }
 
-  #closeSession(id: number): void {
-    this.#sessions.get(id)?.close();
-    this.#sessions.delete(id);
+  #closeDownload(id: number): void {
+    this.#downloads.get(id)?.close();
+    this.#downloads.delete(id);
   }
 }
 

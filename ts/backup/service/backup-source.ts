@@ -139,15 +139,12 @@ export class BackupSource {
     const { id, shards, nodeByGroup } = await coordinator.acquire(WHOLE_STORE, shouldRetry, onShard, beforeAttempt);
     let isReleased = false;
     const mayRetry = (error: EraftError): boolean => error.code === 'ERAFT_OVERLOADED' && !isReleased && shouldRetry();
-    const open = (group: number, content: Uint8Array) =>
-      this.#streamWithRetry(() => this.#streamPinned(id, group, nodeByGroup.get(group) ?? 0, content), mayRetry);
     return {
       startedAtMs,
       timeMs: Math.max(startedAtMs, this.#timeAfterNow()),
       groups: [...new Set([META_GROUP, ...shards.map(({ group }) => group)])],
-      async *stream(group, content) {
-        yield* open(group, content);
-      },
+      stream: (group, content) =>
+        this.#streamWithRetry(() => this.#streamPinned(id, group, nodeByGroup.get(group) ?? 0, content), mayRetry),
       release() {
         // Other callers may share the snapshot, so it must be released only once.
         if (!isReleased) coordinator.release(id);
@@ -169,7 +166,7 @@ export class BackupSource {
   #streamPinned(snapshotId: number, group: number, node: number, content: Uint8Array): ByteStream {
     return node === this.#deps.cluster.nodeId
       ? this.streamLocalShard(snapshotId, group, content)
-      : this.#streamRemoteShard(group, node, { snapshotId, content });
+      : this.#streamFromPeer(group, node, { snapshotId, content });
   }
 
   #streamApplied(group: number, timeMs = this.#timeAfterNow()): ByteStream {
@@ -184,12 +181,12 @@ export class BackupSource {
     return streamSnapshot(this.#deps.snapshots, group, snapshotId, content);
   }
 
-  /** Relays a whole backup from the leader of the meta group, because the local replica of that group is quarantined. */
+  /** Relays a whole backup from the leader of the meta group, because the local replica is quarantined. */
   #streamFromLeader(): ByteStream {
     const { metaReplica } = this.#deps.cluster;
     const { leader, role } = metaReplica;
     if (leader === 0 || role === 'leader') throw metaReplica.damage.quarantineError();
-    return this.#streamRemoteShard(metaReplica.groupId, leader);
+    return this.#streamFromPeer(metaReplica.groupId, leader);
   }
 
   /** Streams the meta group's snapshot if it holds all keys, and nothing if the store has been split. */
@@ -248,8 +245,8 @@ export class BackupSource {
     }
   }
 
-  /** Streams one shard, chunk by chunk, from the node that holds its read snapshot. */
-  #streamRemoteShard(group: number, node: number, shard?: BackupShard): ByteStream {
+  /** Streams one shard from the node that holds its read snapshot. Without `shard`, streams a whole backup. */
+  #streamFromPeer(group: number, node: number, shard?: BackupShard): ByteStream {
     const backupId = 1 + Math.floor(this.#deps.random() * (Number.MAX_SAFE_INTEGER - 1));
     return downloadBackup({ backupId, node, shard }, (request) => {
       const frame = encodeBackupRequest(request, group);

@@ -24,7 +24,7 @@ export function createBackups(parts: ServiceParts, openTarget = openBackupTarget
   const records = replicatedRecordStore(client);
   // One clock that is far ahead must not make backups expire.
   const unixMs = () => wallClocks.now().earliest;
-  const fullUploads = new FullUploads(cluster.nodeId, clock, parts.logger, async ({ node, pointId }) => {
+  const fullUploads = new FullUploads(cluster.nodeId, clock, logger, async ({ node, pointId }) => {
     const frame = encodeBackupControlRequest({ type: 'fullUpload', node, pointId });
     return (await client.request(frame, FRAME.backupControlReply, decodeBackupControlReply)).state === 'pending';
   });

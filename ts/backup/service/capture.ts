@@ -41,11 +41,11 @@ export interface PinnedGroups extends Pick<Capture, 'startedAtMs' | 'timeMs' | '
   /** The meta group, and then the shards in key order. */
   readonly groups: readonly number[];
   /** Reads from one group what `content` selects (ts/backup/proto/content.ts). */
-  stream(group: number, content: Uint8Array): ByteStream;
+  stream(group: number, content: Uint8Array): AsyncIterable<Uint8Array>;
 }
 
 /**
- * Reads the position of each group.
+ * Creates the capture, for which it reads the position of each group.
  *
  * @throws EraftError (rejects) ERAFT_UNAVAILABLE if a change log was not recording, after calling `onNotRecording`. The
  *   next incremental backup would otherwise miss that shard's writes without noticing.

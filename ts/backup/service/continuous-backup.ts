@@ -40,6 +40,7 @@ interface BackupTask {
   schedule?: BackupSchedule;
   /** The result of a follower's last check of the target. */
   problem?: string | undefined;
+  /** When `#work` runs next. Infinite while it is running. */
   nextCheckAt: number;
 }
 
@@ -109,7 +110,7 @@ export class ContinuousBackup {
   requestPoint(id: number, isFull: boolean): PointRequest {
     // The schedule of an earlier setting would write the point to its own target. The next tick starts a new one.
     this.#followSetting(this.#deps.cluster.membership.conf.backup);
-    return this.#requests.get(id, isFull);
+    return this.#requests.getOrCreate(id, isFull);
   }
 
   tick(now: number): void {
@@ -145,6 +146,7 @@ export class ContinuousBackup {
     this.#task = undefined;
   }
 
+  /** Runs the schedule on the leader, or one check of the target on a follower. */
   async #work(task: BackupTask): Promise<void> {
     const { clock } = this.#deps;
     task.nextCheckAt = Number.POSITIVE_INFINITY;

@@ -39,7 +39,7 @@ const UNCHANGED_COMMIT_INTERVAL_MS = 30_000;
 /** After a full backup that failed or was a repair, the next one waits this many times as long as it took. */
 const FULL_RETRY_FACTOR = 4;
 const FULL_RETRY_MS_MAX = 600_000;
-const LISTED_MAX = { ranges: 100, histories: 100, damage: 10 };
+const STATUS_ITEMS_MAX = { ranges: 100, histories: 100, damage: 10 };
 
 export interface BackupScheduleDeps {
   readonly source: Pick<BackupSource, 'capture' | 'pendingChangeBytes'>;
@@ -119,8 +119,9 @@ export class BackupSchedule {
     const problem = this.#activities.problem() ?? repair;
     return {
       ...(newestPointMs !== undefined && { newestPointMs, ageMs: Math.max(0, nowMs - newestPointMs) }),
-      ranges: ranges.slice(-LISTED_MAX.ranges),
-      gaps: gaps.slice(1 - LISTED_MAX.ranges),
+      ranges: ranges.slice(-STATUS_ITEMS_MAX.ranges),
+      // There is one gap between each two ranges.
+      gaps: gaps.slice(1 - STATUS_ITEMS_MAX.ranges),
       ...(problem !== undefined && { problem }),
       ...(this.#blockedShard !== undefined && { blockedShard: this.#blockedShard }),
       ...(this.#open !== undefined && describeChecks(this.#open)),
@@ -162,6 +163,7 @@ export class BackupSchedule {
     }
   }
 
+  /** Makes one restore point unless nothing has changed, and starts its full backup if one is needed. */
   async #runRound(requests: readonly PointRequest[]): Promise<void> {
     const open = await this.#openTarget().catch(async (error) => {
       // A capture keeps the change logs recording, so that the chain can continue after the outage.
@@ -193,6 +195,7 @@ export class BackupSchedule {
       }
       for (const request of requests) void this.#settleWhenRestorable(open, request, point);
     } finally {
+      // A full backup keeps reading the capture after the round has ended.
       void Promise.resolve(fullUpload).then(() => capture.release());
     }
   }
@@ -218,7 +221,8 @@ export class BackupSchedule {
       await history.leave(monitor.copySequence, this.#chain?.last.timeMs);
       throw new RestartError();
     }
-    for (const { id, fromMs } of hasOtherWriter(this.progress) ? monitor.otherHistories.values() : []) {
+if (!hasOtherWriter(this.progress)) return;
+for (const { id, fromMs } of monitor.otherHistories.values()) {
       if (this.#reportedHistories.has(id)) continue;
       this.#reportedHistories.add(id);
       // Then new points depend on no file that the copy regards as its own past.
@@ -251,8 +255,7 @@ export class BackupSchedule {
     const { fullUploads, signal, report, target } = this.#deps;
     const attempt = this.#activities.attempt('full', async () => {
       await fullUploads.waitUntilEnded(upload, signal);
-      while ((await monitor.nextListing()) !== undefined);
-      if (!monitor.chains.some(({ full }) => full.point.id === upload.pointId))
+      if (!(await monitor.listsFullBackup(upload.pointId)))
         throw new EraftError('ERAFT_IO', `node ${upload.node} has not finished its full backup: see its log`);
       report('backup-full', `node ${upload.node} has finished a full backup to ${target.location}`);
     });
@@ -341,8 +344,7 @@ export class BackupSchedule {
     );
     const attempt = this.#activities.attempt('full', async () => {
       const bytes = await upload;
-      while ((await open.monitor.nextListing()) !== undefined);
-      if (!open.monitor.chains.some(({ full }) => full.point.id === point.id))
+      if (!(await open.monitor.listsFullBackup(point.id)))
         throw new EraftError('ERAFT_IO', `${target.location} does not list a full backup as it was written`);
       report('backup-full', `wrote a full backup of ${formatBytes(bytes)} to ${target.location}`);
     });
@@ -390,13 +392,14 @@ export class BackupSchedule {
 
   /** The requests of a schedule that has ended are left to the next one. */
   #settle(requests: readonly PointRequest[], problem: string | undefined, timeMs = 0): void {
-    for (const request of this.#deps.signal.aborted ? [] : requests)
+if (this.#deps.signal.aborted) return;
+for (const request of requests)
       request.settle(problem === undefined ? { state: 'done', timeMs } : { state: 'failed', problem });
   }
 }
 
 function describeChecks({ history: { record }, monitor }: OpenTarget): Partial<BackupStatus> {
-  const others = [...monitor.otherHistories.values()].sort((a, b) => a.toMs - b.toMs).slice(-LISTED_MAX.histories);
+  const others = [...monitor.otherHistories.values()].sort((a, b) => a.toMs - b.toMs).slice(-STATUS_ITEMS_MAX.histories);
   const newest = others.at(-1);
   return {
     history: record.id,
@@ -409,6 +412,6 @@ function describeChecks({ history: { record }, monitor }: OpenTarget): Partial<B
     // A store that was rolled back finds a history that ended long ago, which must still raise the alert.
     otherHistorySeenMs: newest && Math.max(newest.toMs, record.beganAtMs),
     verifiedAtMs: monitor.progress.verifiedAtMs,
-    damage: monitor.damage.slice(-LISTED_MAX.damage),
+    damage: monitor.damage.slice(-STATUS_ITEMS_MAX.damage),
   };
 }

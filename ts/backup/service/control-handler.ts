@@ -79,12 +79,16 @@ export class BackupControlHandler {
   async requestLastPoint(timeoutMs: number): Promise<string | undefined> {
     const { cluster, clock, random, client } = this.#deps;
     const deadline = clock.now() + timeoutMs;
-    const id = cluster.membership.conf.backup && Math.floor(random() * Number.MAX_SAFE_INTEGER);
-    for (let leaderSeenAt = clock.now(); id !== undefined && cluster.membership.conf.backup !== undefined; ) {
+    const isEnabled = (): boolean => cluster.membership.conf.backup !== undefined;
+    if (!isEnabled()) return undefined;
+    const id = Math.floor(random() * Number.MAX_SAFE_INTEGER);
+    let leaderSeenAt = clock.now();
+    while (isEnabled()) {
       const now = clock.now();
       if (cluster.metaReplica.leader !== 0) leaderSeenAt = now;
       if (now - leaderSeenAt >= LEADER_WAIT_MS) return 'the cluster has no leader';
       if (now >= deadline) return `its upload did not finish within ${Math.round(timeoutMs)} ms`;
+      // A node that names itself may have to wait for others, so the second half of the time is kept for the upload.
       const stopping = now < deadline - timeoutMs / 2 && { stoppingNode: cluster.nodeId };
       const frame = encodeBackupControlRequest({ type: 'point', id, isFull: false, isPoll: true, ...stopping });
       stampRequest(frame, FRAME.backupControl, /* requestId */ 0, 2 * POLL_MS, META_GROUP);

@@ -74,6 +74,7 @@ export class GuardedTarget implements BackupTarget {
     return this.#guard('cleanup', (inner) => this.#target.discardAbandonedUploads(inner), signal);
   }
 
+  /** Guards each step of a download or listing separately, so that a slow consumer does not cause a timeout. */
   async *#guardEach<T>(
     kind: OperationKind,
     subject: string,
@@ -106,7 +107,11 @@ export class GuardedTarget implements BackupTarget {
     return scale;
   }
 
-  /** @param iteration - Aborts the download or listing of which this is one step. */
+  /**
+   * Runs one operation, and abandons it if it stalls or `signal` aborts.
+   *
+   * @param iteration - Aborts the download or listing of which this is one step.
+   */
   #guard<T>(
     kind: OperationKind,
     start: (signal: AbortSignal, progress: Progress) => Promise<T>,

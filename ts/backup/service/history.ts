@@ -145,6 +145,7 @@ export class History {
     const targetHash = crc32(target);
     let record = known.find((each) => each.targetHash === targetHash);
     if (record === undefined && known.length > 0) {
+      // The target may have been moved. It is ours if one of our schedules has committed the last point in it.
       const listed = await deps.listHistories();
       record = known.find(({ id, writers }) => {
         const last = listed.get(id)?.last;
@@ -154,6 +155,7 @@ export class History {
     return new History(deps, revision, { ...(record ?? newHistory(deps, 0)), targetHash, periods }, known);
   }
 
+  /** This target's part of the backup record. */
   get record(): HistoryState {
     return this.#record;
   }

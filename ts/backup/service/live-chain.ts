@@ -24,7 +24,7 @@ const FILE_COST_BYTES = 256 * KiB;
 /** The chain to which the leader adds restore points. */
 export class LiveChain {
   state: ChainState = { kind: 'unlisted' };
-  /** The times that have become restorable since the last listing, provided that the chain is. */
+  /** The periods that were added since the last listing. They count only while the chain is restorable. */
   ranges: TimeRange[] = [];
   #last: PositionedPoint;
   #unchangedUntilMs: number;

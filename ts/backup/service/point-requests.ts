@@ -17,8 +17,8 @@ export class PointRequests {
   readonly pending = new Set<PointRequest>();
   readonly #byId = new Map<number, PointRequest>();
 
-  /** Returns the request with this id, which is new unless it is being polled. */
-  get(id: number, isFull: boolean): PointRequest {
+  /** A client that polls repeats its id, and so gets its earlier request. */
+  getOrCreate(id: number, isFull: boolean): PointRequest {
     const known = this.#byId.get(id);
     if (known !== undefined) return known;
     let resolve: PointRequest['settle'];

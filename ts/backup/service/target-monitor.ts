@@ -116,6 +116,14 @@ export class TargetMonitor {
     return new Promise((resolve) => this.#listingWaiters.push(resolve));
   }
 
+  /** Waits until a listing succeeds, and returns whether it shows an intact full backup of this point. */
+  async listsFullBackup(pointId: string): Promise<boolean> {
+    for (;;) {
+      const problem = await this.nextListing();
+      if (problem === undefined) return this.chains.some(({ full }) => full.point.id === pointId);
+    }
+  }
+
   // ---- Listing
 
   async #listRepeatedly(): Promise<void> {
@@ -145,7 +153,7 @@ export class TargetMonitor {
     }
   }
 
-  /** Also returns the newest of `pointIds`, and the newest restorable one, at whose chain the next listing starts. */
+  /** Lists the live chain, and updates `chains`. Among `pointIds`, `newest` is the last that is listed, and `found` the last that is restorable. The next listing starts at the chain of `found`. */
   async #listFromChainStart(pointIds: readonly string[]) {
     const { id } = this.#deps.history.record;
     const from = this.progress.chainStart;
@@ -166,6 +174,7 @@ export class TargetMonitor {
     return { index, found, newest };
   }
 
+  /** Lists from a sequence number on, and records what copies of the cluster have written. From 0, it lists all. */
   async #list(from: number, visit?: Parameters<Catalog['index']>[1]): Promise<PointIndex> {
     const { catalog, history, onFinding } = this.#deps;
     const { id } = history.record;
@@ -216,7 +225,8 @@ export class TargetMonitor {
     for await (const page of catalog.list(verification)) {
       for (const { historyId, point, increment, full } of page) {
         verification.from = point.sequence;
-        for (const file of historyId === history.record.id ? [increment, full] : [])
+if (historyId !== history.record.id) continue;
+for (const file of [increment, full])
           if (file?.isIntact) await catalog.verify(file).catch((error) => this.#onReadFailure(file, error));
       }
     }
@@ -286,7 +296,7 @@ export class TargetMonitor {
     const nowMs = unixMs();
     const cutoffMs = retentionCutoff(chains, nowMs, setting.retentionMs, this.#timeWithoutNewPoint(index, nowMs));
     const { oldest, base } = retainedChains(chains, cutoffMs, nowMs) ?? {};
-    // Each two of these numbers enclose one expired chain. The first pair may enclose the remains of one.
+    // Adjacent `bounds` enclose one expired chain. The first pair may enclose the remains of one.
     const firstSequence = index.histories.get(history.record.id)?.firstSequence ?? 0;
     const end = Math.min(oldest?.full.point.sequence ?? 0, chainStart);
     const bounds = [...new Set([firstSequence, ...chains.map(({ full }) => full.point.sequence)])].filter(
@@ -304,7 +314,7 @@ export class TargetMonitor {
     await catalog.target.discardAbandonedUploads(signal);
   }
 
-  /** Starts again when the wall clocks jump, because a jump during a long wait would otherwise seem to precede it. */
+  /** Returns for how long no point has been added. The count starts again when the wall clocks jump, because a jump during a long wait would otherwise seem to precede it. */
   #timeWithoutNewPoint({ histories }: PointIndex, unixMs: number): number {
     const { clock, history } = this.#deps;
     const id = histories.get(history.record.id)?.last.id;
