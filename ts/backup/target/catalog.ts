@@ -52,20 +52,20 @@ export async function readTwiceIfDamaged<T>(read: () => Promise<T>): Promise<T> 
 export class Catalog {
   readonly target: BackupTarget;
   ignoresDamageMarkers: boolean;
-  readonly #options: CatalogOptions;
+  readonly #signal: AbortSignal | undefined;
   /** The names of the backups that have failed their checksums, and have no marker in the location. */
   readonly #damaged = new Set<string>();
 
   constructor(target: BackupTarget, options: CatalogOptions = {}) {
     this.target = target;
     this.ignoresDamageMarkers = options.ignoresDamageMarkers ?? false;
-    this.#options = options;
+    this.#signal = options.signal;
   }
 
   /** Lists the points in `range` in order, page by page. */
   async *list({ from, end }: SequenceRange = {}): AsyncGenerator<ListedPoint[]> {
     const points: ListedPoint[] = [];
-    for await (const page of this.target.list(sequenceRange(from, end), this.#options.signal)) {
+    for await (const page of this.target.list(sequenceRange(from, end), this.#signal)) {
       for (const stored of page) this.#addToPoints(points, stored);
       // The next page may have more files of the last point.
       yield points.splice(0, points.length - 1);
@@ -90,7 +90,7 @@ export class Catalog {
 
   /** Streams a backup file. If it is damaged, the stream ends with `ERAFT_DATA_DAMAGED`. */
   read({ name }: BackupObject): AsyncIterable<Uint8Array> {
-    return decodeFile(name, this.target.get(name, this.#options.signal));
+    return decodeFile(name, this.target.get(name, this.#signal));
   }
 
   /** Reads a backup file to its end. Rejects with `ERAFT_DATA_DAMAGED` if it fails its checksum twice. */
@@ -102,7 +102,7 @@ export class Catalog {
 
   /** Reads the change-log positions from which the next incremental backup starts. */
   readPositions({ name }: BackupObject): Promise<string> {
-    return decodePositions(name, this.target.get(name, this.#options.signal));
+    return decodePositions(name, this.target.get(name, this.#signal));
   }
 
   /** Uploads a backup, and returns its size. */
@@ -115,7 +115,7 @@ export class Catalog {
         yield chunk;
       }
     }
-    await this.target.put(name, countBytes(), this.#options.signal);
+    await this.target.put(name, countBytes(), this.#signal);
     return bytes;
   }
 
@@ -127,7 +127,7 @@ export class Catalog {
   /** Writes a marker for each excluded backup, so that other catalogs of the location also list it as damaged. */
   async writeDamageMarkers(): Promise<void> {
     for (const name of this.#damaged) {
-      await this.target.put(name + DAMAGE_MARKER_SUFFIX, [], this.#options.signal);
+      await this.target.put(name + DAMAGE_MARKER_SUFFIX, [], this.#signal);
       this.#damaged.delete(name);
     }
   }
@@ -139,7 +139,7 @@ export class Catalog {
    */
   async deleteRange(historyId: string, range: SequenceRange, mayContinue: () => Promise<boolean>): Promise<number> {
     const { from, end = Number.POSITIVE_INFINITY } = range;
-    const { signal } = this.#options;
+    const signal = this.#signal;
     const names: string[] = [];
     for await (const page of this.target.list(sequenceRange(from, end + 1), signal)) {
       for (const { name, bytes } of page) {

@@ -99,7 +99,7 @@ export class ChainLoader {
       for (let listed = points.get(id); listed !== undefined; listed = points.get(id)) {
         const { full, increment } = listed;
         points.delete(id); // Forged names could form a cycle.
-        if (full?.isIntact && full.name === (fullName ?? full.name))
+        if (full?.isIntact && (fullName === undefined || full.name === fullName))
           return { point, full, increments: increments.reverse() };
         if (!increment?.isIntact || increment.link === undefined) return undefined;
         increments.push(increment);
@@ -122,7 +122,8 @@ export class ChainLoader {
     const readRemaining = async (): Promise<void> => {
       for (let object = remaining.pop(); object !== undefined && errors.length === 0; object = remaining.pop())
         await readFile(object).catch((error) => {
-          if (errors.push(error) === 1 && isUnusableFile(error)) this.catalog.exclude(object);
+          if (errors.length === 0 && isUnusableFile(error)) this.catalog.exclude(object);
+errors.push(error);
         });
     };
     await Promise.all(Array.from({ length: CONCURRENT_DOWNLOADS }, readRemaining));
@@ -140,32 +141,34 @@ export class ChainLoader {
     const byHistory = new Map<string, Candidates>();
     const isNewer = (point: RestorePoint, other: RestorePoint | undefined): boolean =>
       atMs === undefined ? point.sequence > (other?.sequence ?? -1) : point.timeMs >= (other?.timeMs ?? -1);
+    // For each history, the sequence number of its first point after `atMs`.
     const firstLaterSequences = new Map<string, number>();
     const index = await this.catalog.index({}, ({ historyId, point }, { kind }) => {
-      const isLater = point.timeMs > (atMs ?? point.timeMs);
+      const isLater = atMs !== undefined && point.timeMs > atMs;
       if (isLater && !firstLaterSequences.has(historyId)) firstLaterSequences.set(historyId, point.sequence);
-      if (kind === 'provisional' || isLater || historyId !== (wantedId ?? historyId)) return;
+      if (kind === 'provisional' || isLater || (wantedId !== undefined && historyId !== wantedId)) return;
       const candidates = byHistory.get(historyId) ?? {};
       if (isNewer(point, candidates[kind])) byHistory.set(historyId, { ...candidates, [kind]: point });
     });
     const newestMs = ({ restorable, lost }: Candidates) => Math.max(restorable?.timeMs ?? 0, lost?.timeMs ?? 0);
-    const [historyId, { restorable, lost }] = [...byHistory].sort((a, b) => newestMs(b[1]) - newestMs(a[1]))[0] ?? [
-      '',
-      {},
-    ];
+const [newest] = [...byHistory].sort(([, a], [, b]) => newestMs(b) - newestMs(a));
+if (newest === undefined) throw this.#noPointError(index, wantedId);
+const [historyId, { restorable, lost }] = newest;
     // Within a recoverable range, a lost point is on a branch that nothing continues.
     const { ranges } = coverageOf(index.chainsOf(historyId));
     const isCovered = ranges.some(({ fromMs, toMs }) => atMs !== undefined && fromMs <= atMs && atMs <= toMs);
     if (lost !== undefined && isNewer(lost, restorable) && !isCovered)
       throw this.#lostError(index, historyId, lost, restorable);
-    if (restorable !== undefined) {
+if (restorable === undefined) throw this.#noPointError(index, wantedId);
       const followsLaterTime = restorable.sequence > (firstLaterSequences.get(historyId) ?? restorable.sequence);
       return { historyId, point: restorable, index, followsLaterTime };
-    }
-    const oldestMs = (wantedId === undefined ? index.chains : index.chainsOf(wantedId))[0]?.full.point.timeMs;
+}
+
+#noPointError(index: PointIndex, wantedId: string | undefined): EraftError {
+const oldestMs = (wantedId === undefined ? index.chains : index.chainsOf(wantedId))[0]?.full.point.timeMs;
     if (oldestMs !== undefined)
-      throw this.#missingError(`has no restore point that early. The oldest one is ${formatTime(oldestMs)}`);
-    throw this.#missingError(`has no restore point${wantedId === undefined ? '' : ` of history ${wantedId}`}`);
+      return this.#missingError(`has no restore point that early. The oldest one is ${formatTime(oldestMs)}`);
+    return this.#missingError(`has no restore point${wantedId === undefined ? '' : ` of history ${wantedId}`}`);
   }
 
   #lostError({ defects }: PointIndex, historyId: string, lost: RestorePoint, before: RestorePoint | undefined): Error {

@@ -7,6 +7,7 @@ import { dirname, join } from 'node:path';
 import { types } from 'node:util';
 import { EraftError } from '../../base/errors.js';
 import { formatBytes } from '../../base/format.js';
+import { GiB, KiB, MiB } from '../../base/limits.js';
 import { unixMs } from '../../base/timers.js';
 import { FILE_CALLS_MAX, limitFileCall } from './file-call-limit.js';
 import { sortListing } from './sorted-listing.js';
@@ -23,14 +24,14 @@ const PARTIAL_PREFIX = '.eraft-partial.';
 /** A partial file that has not been written for this long is abandoned. */
 const ABANDONED_AFTER_MS = 15 * 60_000;
 /** Small flushes keep the WAL's fsync from waiting behind a whole backup, if both share a disk. */
-const SYNC_INTERVAL_BYTES = 8 * 2 ** 20;
+const SYNC_INTERVAL_BYTES = 8 * MiB;
 const OBJECTS_PER_PAGE = 64;
 const NAMES_PER_READ = 512;
-const BYTES_PER_READ = 64 * 2 ** 10;
+const BYTES_PER_READ = 64 * KiB;
 
 /** The space that backups leave free. It exceeds the reserve of a node on the same disk, whose writes must continue. */
 function defaultReserveBytes(totalBytes: number): number {
-  return Math.max(Math.min(0.3 * totalBytes, 3 * 2 ** 30 + totalBytes / 100), 2 ** 28);
+  return Math.max(Math.min(0.3 * totalBytes, 3 * GiB + totalBytes / 100), 256 * MiB);
 }
 
 /** Stores each object as a file that only its owner can read. The first `put` creates the directory. */
@@ -80,7 +81,7 @@ export class DirectoryTarget implements BackupTarget {
           throwIfAborted(signal);
           yield await this.#statEach(names.slice(start, start + OBJECTS_PER_PAGE));
         }
-        if (names.length === 0) yield [];
+        if (names.length === 0) yield []; // shows that a long listing has not stalled
       }
     } catch (error) {
       throw toFileError(`list ${this.location}`, error);

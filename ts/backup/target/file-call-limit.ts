@@ -8,7 +8,7 @@ interface DirectoryCalls {
   readonly waiting: (() => void)[];
 }
 
-/** Has only the directories with calls in progress. A hung call outlives the target that made it. */
+/** Has only the directories with calls in progress. It belongs to the process, like the thread pool that it protects, because a hung call outlives the target that made it. */
 const callsByDirectory = new Map<string, DirectoryCalls>();
 
 /**
@@ -24,6 +24,7 @@ export async function limitFileCall<T>(directory: string, call: () => Promise<T>
   try {
     return await call();
   } finally {
+    // A waiting call takes over the slot, so the count stays the same.
     const startNext = calls.waiting.shift();
     if (startNext !== undefined) startNext();
     else if (--calls.runningCount === 0) callsByDirectory.delete(directory);

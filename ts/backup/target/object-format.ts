@@ -1,6 +1,7 @@
 // The names and contents of the objects in a backup location. docs/internals/backup-catalog.md specifies them.
 import { crc32 } from 'node:zlib';
 import { EraftError } from '../../base/errors.js';
+import { MiB } from '../../base/limits.js';
 import { NAME_PREFIX, type NameRange, type StoredObject } from './target.js';
 
 /** The identity and time of a restore point. Times are Unix milliseconds. */
@@ -39,6 +40,10 @@ export interface BackupObject extends BackupDescription, StoredObject {}
 /** Appended to the name of a backup, it names an empty object that says that the backup has failed its checksum. */
 export const DAMAGE_MARKER_SUFFIX = '.damaged';
 
+/**
+ * `eraft.SEQUENCE.STARTED_AT.TIME.CLUSTER-HISTORY.POINT.`, followed by `full` or by
+ * `PREVIOUS_POINT.[UNCHANGED_UNTIL.][provisional.]incremental`.
+ */
 const NAME =
   /^eraft\.(\d{12})\.(\d{1,15})\.(\d{1,15})\.([\w-]+)-([0-9a-f]{8})\.([0-9a-f]{16})\.(?:full|([0-9a-f]{16})\.(?:(\d{1,15})\.)?(provisional\.)?incremental)$/;
 
@@ -46,6 +51,7 @@ const namePrefixOf = (sequence: number): string => NAME_PREFIX + String(sequence
 
 /** Returns the names of the backups with sequence numbers in [from, end). */
 export function sequenceRange(from = 0, end = Number.POSITIVE_INFINITY): NameRange {
+  // 'a' sorts after all digits, and before the names of owner markers and reader leases.
   return { after: namePrefixOf(from), before: end < 1e12 ? namePrefixOf(end) : `${NAME_PREFIX}a` };
 }
 
@@ -88,7 +94,7 @@ export function paddingBytes({ name, bytes }: StoredObject): number {
 
 const MAGIC = Buffer.from('ERAFTOB2');
 const FIXED_HEADER_BYTES = 16;
-const POSITIONS_BYTES_MAX = 16 * 2 ** 20;
+const POSITIONS_BYTES_MAX = 16 * MiB;
 const TRAILER_BYTES = 8;
 
 function uint32(value: number): Buffer {
@@ -166,6 +172,7 @@ export async function* decodeFile(name: string, object: AsyncIterable<Uint8Array
       pending = pending.subarray(header.end);
       checksum = crc32(name);
     }
+    // The last bytes are held back, because they may be the padding and the trailer.
     const data = pending.subarray(0, -(SIZE_MODULUS + TRAILER_BYTES));
     pending = pending.subarray(data.length);
     checksum = extendChecksum(checksum, data);

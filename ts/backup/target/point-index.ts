@@ -61,7 +61,7 @@ const DEFECTS_MAX = 100;
 /** A gap of this length may be a jump of the clock. Retention waits at most `waitMsMax` for a correction. */
 export const CLOCK_JUMP = { msMin: 3_600_000, waitMsMax: 86_400_000 };
 
-/** Chains branch if the response to an upload is lost, or if a deposed leader completes one. */
+/** Links the points of a listing into chains. Chains branch if the response to an upload is lost, or if a deposed leader completes one. */
 export class PointIndex {
   /** The chains of all histories, ordered by the sequence numbers of their full backups. */
   readonly chains: ChainSummary[] = [];
@@ -71,7 +71,7 @@ export class PointIndex {
   /** For each history, the points that were last added or continued, by id. */
   readonly #recent = new Map<string, Map<string, PointState>>();
 
-  /** Adds the point with the next name. */
+  /** Adds a point. Points must be added in the order of their names. */
   add(listed: ListedPoint): PointState {
     const recent = this.#recent.get(listed.historyId) ?? new Map<string, PointState>();
     this.#recent.set(listed.historyId, recent);
@@ -79,6 +79,7 @@ export class PointIndex {
     const previous = recent.get(previousId);
     const state = this.#link(listed, previous);
     this.#extendHistory(listed);
+    // Inserting the predecessor again keeps it from being evicted while branches still start from it.
     if (previous !== undefined && recent.delete(previousId)) recent.set(previousId, previous);
     recent.set(listed.point.id, state);
     if (recent.size > RECENT_POINTS_MAX) recent.delete(recent.keys().next().value ?? '');

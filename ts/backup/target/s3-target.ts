@@ -17,6 +17,7 @@ import {
   type StoredObject,
   throwIfAborted,
 } from './target.js';
+import { MiB } from '../../base/limits.js';
 
 export interface S3Location {
   readonly bucket: string;
@@ -39,6 +40,7 @@ const REFUSAL_STATUSES = [400, 401, 403];
 /** A download fails once it has been interrupted this many times in a row without receiving a byte. */
 const INTERRUPTIONS_MAX = 5;
 const RESUME_DELAY_MS = 200;
+const THROTTLED_DELAY_MS = 1_000;
 /** The SDK parses a page in one turn of the event loop. */
 const PAGE_OBJECTS = 400;
 const THROTTLING_ERRORS = ['SlowDown', 'TooManyRequests', 'RequestLimitExceeded'];
@@ -47,7 +49,7 @@ const ADVICE_BY_ERROR: Readonly<Record<string, string>> = {
   RequestTimeTooSkewed: 'Correct the clock of this machine.',
   InvalidObjectState: 'The file is in an archive class such as Glacier. Bring it back to a standard class.',
 };
-const HASH_STEP_BYTES = 2 ** 20;
+const HASH_STEP_BYTES = MiB;
 
 type Request<T> = (client: S3, options: { abortSignal: AbortSignal }) => Promise<T>;
 
@@ -234,6 +236,7 @@ export class S3Target implements BackupTarget {
     signal?.addEventListener('abort', abort);
     try {
       this.#client ??= createClient(this.#s3);
+      // The retries end before the deadline, so that the error names the throttling and not a timeout.
       const response = this.#client.then((client) =>
         retryWhileThrottled(() => request(client, { abortSignal: controller.signal }), 0.75 * this.#timeoutMs),
       );
@@ -264,7 +267,7 @@ async function retryWhileThrottled<T>(send: () => Promise<T>, forMs: number): Pr
     } catch (error) {
       if (!THROTTLING_ERRORS.includes((error as Error).name) || now() > end) throw error;
     }
-    await new Promise<void>((resolve) => setTimeout(resolve, 5 * RESUME_DELAY_MS));
+    await new Promise<void>((resolve) => setTimeout(resolve, THROTTLED_DELAY_MS));
   }
 }
 
@@ -339,7 +342,7 @@ async function md5Of(bytes: Uint8Array): Promise<string> {
 
 /** S3 allows 10,000 parts. Their size starts at 8 MiB and doubles after each 1,000, up to 256 MiB: 1.4 TiB in all. */
 function partBytes(index: number): number {
-  return 2 ** (23 + Math.min(Math.floor(index / 1_000), 5));
+  return 8 * MiB * 2 ** Math.min(Math.floor(index / 1_000), 5);
 }
 
 /** Yields at least one part. Each part is valid until the next one is requested, because they share a buffer. */

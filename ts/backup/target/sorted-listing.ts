@@ -19,7 +19,9 @@ export async function* sortListing<T extends { readonly name: string }>(
       for (const entry of page) {
         if (entry.name <= after || entry.name >= before) continue;
         const prefix = entry.name.slice(0, GROUP_PREFIX_LENGTH);
-        if (groups.get(prefix)?.push(entry) === undefined) groups.set(prefix, [entry]);
+        const group = groups.get(prefix);
+if (group === undefined) groups.set(prefix, [entry]);
+else group.push(entry);
         if (++heldCount <= heldMax || groups.size === 1) continue;
         // Leave the last group to the next pass.
         before = [...groups.keys()].sort().at(-1) ?? before;
