@@ -19,10 +19,10 @@ const POLL_PAUSE_MS = 20;
 
 /** Repeats a request until it is done. Resolves with the time of the restore point, or 0 for other requests. */
 export async function sendBackupControl(call: AdminCall, request: BackupControlRequest, group = META_GROUP) {
-const { backupControl: kind, backupControlReply: replyKind } = FRAME;
-let next = request;
-for (;;) {
-const frame = encodeBackupControlRequest(next, group);
+  const { backupControl: kind, backupControlReply: replyKind } = FRAME;
+  let next = request;
+  for (;;) {
+    const frame = encodeBackupControlRequest(next, group);
     const reply = await call.send('the backup request', kind, replyKind, frame, decodeBackupControlReply, group);
     if (reply.state === 'done') return reply.timeMs ?? 0;
     if (reply.state === 'failed')
@@ -31,7 +31,7 @@ const frame = encodeBackupControlRequest(next, group);
         reason: reply.problem,
         advice: 'remove the cause, and try again',
       });
-if (next.type === 'point') next = { ...next, isPoll: true };
+    if (next.type === 'point') next = { ...next, isPoll: true };
     await call.sleep(POLL_PAUSE_MS);
   }
 }
@@ -39,7 +39,8 @@ if (next.type === 'point') next = { ...next, isPoll: true };
 /** Returns a backup as a stream of bytes. The stream reads one chunk ahead. */
 export function backupStream(requests: AdminRequests, options: CallOptions | undefined): ReadableStream<Uint8Array> {
   const chunks = downloadBackup({ backupId: requests.randomJobId() }, (request) => {
-    const [call, frame] = [requests.begin(options), encodeBackupRequest(request)];
+    const call = requests.begin(options);
+    const frame = encodeBackupRequest(request);
     return call.send('the request for a backup chunk', FRAME.backup, FRAME.backupChunk, frame, decodeBackupReply);
   });
   return new ReadableStream<Uint8Array>({

@@ -36,7 +36,10 @@ function formatChain({ full, last, pointCount, bytes }: ChainSummary): string {
 }
 
 /** Returns the index of a location, and its restorable points if they are wanted. */
-async function readIndex(catalog: Catalog, wantsPoints = false): Promise<{ index: PointIndex; points: RestorePoint[] }> {
+async function readIndex(
+  catalog: Catalog,
+  wantsPoints = false,
+): Promise<{ index: PointIndex; points: RestorePoint[] }> {
   const listOnce = async () => {
     const points: RestorePoint[] = [];
     const index = await catalog.index({}, ({ point }, { kind }) => {
@@ -108,7 +111,8 @@ async function verifyChain(
   const chain = await loader.chainTo(found, summary.full.name);
   if (chain === undefined)
     throw new EraftError('ERAFT_DATA_DAMAGED', `the chain of ${summary.full.name} is incomplete`);
-  const [files, directory] = [filesOfChain(loader, chain), new TemporaryDirectory()];
+  const files = filesOfChain(loader, chain);
+  const directory = new TemporaryDirectory();
   try {
     const filtering = filterChain(files, EMPTY_RANGE, directory.path());
     const { paths = [] } = await withStatusLine(io, () => `verifying a chain: ${files.describeProgress()}`, filtering);
@@ -121,15 +125,15 @@ async function verifyChain(
 
 /** Reads the files that are on branches of chains, or that follow a damaged one. */
 async function verifyOtherFiles(catalog: Catalog, index: PointIndex, checked: ReadonlySet<string>) {
-const end = Math.max(...historiesOf(index).map(({ last }) => last.sequence)) + 1;
+  const end = Math.max(...historiesOf(index).map(({ last }) => last.sequence)) + 1;
   const problems: string[] = [];
   for await (const page of catalog.list({ end })) {
     for (const file of page.flatMap(({ increment, full }) => [increment, full])) {
       if (!file?.isIntact || checked.has(file.name)) continue;
       const damage = await damageOf(catalog.verify(file));
       if (damage === undefined) continue;
-catalog.exclude(file);
-problems.push(damage);
+      catalog.exclude(file);
+      problems.push(damage);
     }
   }
   return problems;
@@ -164,7 +168,7 @@ async function verify(location: string, flags: CatalogFlags, io: Io): Promise<vo
   const summaries = latest === undefined ? index.chains : [await summaryOf(loader, latest)];
   const problems = new Set(latest === undefined ? index.defects.map(({ description }) => description) : []);
   const chains: object[] = [];
-const checked = new Set<string>();
+  const checked = new Set<string>();
   await withReaderLease(loader.catalog.target, summaries[0]?.full.point.sequence ?? 0, async () => {
     for (const summary of summaries) {
       const found = { historyId: summary.full.historyId, point: summary.last, index };
@@ -174,7 +178,8 @@ const checked = new Set<string>();
       if (!flags.json)
         await write(io.stdout, `${formatChain(summary)}: ${damage === undefined ? 'verified' : 'damaged'}\n`);
     }
-if (latest === undefined) for (const problem of await verifyOtherFiles(loader.catalog, index, checked)) problems.add(problem);
+    if (latest === undefined)
+      for (const problem of await verifyOtherFiles(loader.catalog, index, checked)) problems.add(problem);
     // The cluster finds the markers in its next listing. The location may be read-only.
     await loader.catalog.writeDamageMarkers().catch(async () => {
       await write(

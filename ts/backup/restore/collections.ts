@@ -10,7 +10,8 @@ import { type CollectionKey, querySource } from '../../redis/client/query.js';
  * list their elements in different orders. For a list, each element's digest includes its position.
  */
 export async function contentDigest(store: Pick<KeyValue, 'scan'>, source: CollectionKey): Promise<bigint> {
-  let [sum, rank] = [0n, 0];
+  let sum = 0n;
+  let rank = 0;
   for await (const page of readAll(querySource(store, source))) {
     for (const element of page) {
       const hash = createHash('sha256').update(source.collection === 'list' ? `${rank++}` : '');

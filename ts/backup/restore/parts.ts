@@ -50,7 +50,8 @@ const PART_BYTES_MIN = 256 * KiB;
 /** Yields the parts in key order. Each is deleted when the next is requested. All files are verified before the first. */
 export async function* unpackParts(files: BackupFiles, range: KeyRange, options: PartOptions): AsyncGenerator<Part> {
   const { onStep } = options;
-  const [filesDir, dataDir] = [join(options.dir, 'files'), join(options.dir, 'data')];
+  const filesDir = join(options.dir, 'files');
+  const dataDir = join(options.dir, 'data');
   const download = async (part: KeyRange, bytesMax?: number) => {
     for (const dir of [filesDir, dataDir]) await rm(dir, { recursive: true, force: true });
     await mkdir(filesDir);

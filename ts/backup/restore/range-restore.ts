@@ -82,7 +82,8 @@ export class RangeRestore {
       bytes += pair.key.length + (pair.saved?.value.length ?? 0) + (pair.live?.value.length ?? 0);
       if (batch.length < BATCH_KEYS_MAX && bytes < BATCH_BYTES_MAX) continue;
       await this.#restoreBatch(batch);
-      [batch, bytes] = [[], 0];
+      batch = [];
+      bytes = 0;
     }
     await this.#restoreBatch(batch);
   }

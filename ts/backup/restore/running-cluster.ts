@@ -124,7 +124,8 @@ class RunningClusterRestore {
   }
 
   async #copy(parts: AsyncIterable<Part>, point: SourcePoint): Promise<void> {
-    const [client, counts] = [this.#client, this.#counts];
+    const client = this.#client;
+    const counts = this.#counts;
     const { replace = false, dryRun = false } = this.#flags;
     let { first } = this.#range;
     for await (const part of parts) {
@@ -145,7 +146,8 @@ class RunningClusterRestore {
 
   /** Checks that the restore is what the user meant, records its event, and prepares a cluster that takes the place of another. Returns the options that resume the restore. */
   async #begin(part: Part, point: SourcePoint): Promise<string[]> {
-    const [client, { all, prefix, merge, replace = false, dryRun, at, fromOtherCluster }] = [this.#client, this.#flags];
+    const client = this.#client;
+    const { all, prefix, merge, replace = false, dryRun, at, fromOtherCluster } = this.#flags;
     const origin = part.snapshots.find(({ cluster }) => cluster !== undefined)?.cluster ?? 'unknown';
     const isEmpty = !(await hasKeys(client, this.#range));
     if (!isEmpty) requireModeAndTime(this.#source, this.#flags); // Keys may have been written during the download.
@@ -220,7 +222,9 @@ if (history === undefined || history === historyId) return undefined;
   }
 
   async #report(point: SourcePoint): Promise<ExitCode> {
-    const [io, counts, dryRun] = [this.#io, this.#counts, this.#flags.dryRun === true];
+    const io = this.#io;
+    const counts = this.#counts;
+    const dryRun = this.#flags.dryRun === true;
     const summary = `from ${describePoint(point)}: ${formatCounts(counts)}`;
     const text = dryRun ? `dry run ${summary}; nothing was changed` : `restored keys ${summary}`;
     await writeResultLine(io, this.#flags, { point: pointToJson(point), dryRun, ...counts }, text);

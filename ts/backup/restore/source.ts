@@ -13,10 +13,10 @@ import type { TemporaryDirectory } from '../../cli/temporary-directory.js';
 import type { InspectedSnapshot } from '../../storage/offline-tools.js';
 import type { BackupOrigin } from '../proto/content.js';
 import { type Chain, ChainLoader, type FoundPoint } from '../target/chain-loader.js';
-import { coverageOf } from '../target/point-index.js';
-import { parseTime } from './time.js';
 import { toFileError } from '../target/directory-target.js';
 import { openBackupTarget } from '../target/location.js';
+import { coverageOf } from '../target/point-index.js';
+import { parseTime } from './time.js';
 
 export interface SourceFlags {
   readonly at?: string;
@@ -145,7 +145,11 @@ function withLocationAdvice(error: unknown): never {
   throw reworded(error, { advice: 'run eraft backup list to see what can be restored' });
 }
 
-async function findPoint(location: string, flags: SourceFlags, io: Io): Promise<{ loader: ChainLoader; found: FoundPoint }> {
+async function findPoint(
+  location: string,
+  flags: SourceFlags,
+  io: Io,
+): Promise<{ loader: ChainLoader; found: FoundPoint }> {
   const loader = new ChainLoader(openBackupTarget(location));
   const atMs = flags.at === undefined ? undefined : parseTime('--at', flags.at);
   const search = loader.find({ atMs, historyId: flags.history }).catch(withLocationAdvice);
@@ -236,7 +240,8 @@ export async function withBackupFiles<T>(
 ): Promise<T> {
   if (!isLocation(source)) {
     const backup = await fetchBackup(source, flags, io, temporary);
-    const [path, name] = [backup.full, basename(backup.full)];
+    const path = backup.full;
+    const name = basename(backup.full);
     return await use(
       withProgress([name], statSync(path).size, (read) => read(name, createReadStream(path))),
       backup,

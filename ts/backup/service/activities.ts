@@ -67,7 +67,8 @@ export class Pause {
       if (!this.#signal.aborted) this.#waiting = { timer: this.#clock.after(delayMs, end), end };
     });
     const wasInterrupted = this.#isInterrupted;
-    [this.#waiting, this.#isInterrupted] = [undefined, false];
+    this.#waiting = undefined;
+    this.#isInterrupted = false;
     return wasInterrupted;
   }
 

@@ -111,7 +111,9 @@ export class BackupSchedule {
   }
 
   get progress(): Omit<BackupStatus, keyof BackupSetting> {
-    const [chain, monitor, nowMs] = [this.#chain, this.#open?.monitor, this.#deps.unixMs()];
+    const chain = this.#chain;
+    const monitor = this.#open?.monitor;
+    const nowMs = this.#deps.unixMs();
     const chains = monitor?.chains ?? [];
     const { ranges, gaps } = coverageOf(chain?.isRestorable ? [...chains, chain] : chains);
     const newestPointMs = chain?.isRestorable ? chain.unchangedUntilMs : chains.at(-1)?.last.timeMs;
@@ -233,10 +235,13 @@ for (const { id, fromMs } of monitor.otherHistories.values()) {
   }
 
   async #readTarget(): Promise<OpenTarget> {
-    const [deps, catalog, activities] = [this.#deps, this.#catalog, this.#activities];
+    const deps = this.#deps;
+    const catalog = this.#catalog;
+    const activities = this.#activities;
     const listHistories = async () => (await catalog.index()).histories;
     const history = await History.open({ ...deps, listHistories });
-    const [liveChain, onFinding] = [() => this.#chain, () => this.#pause.interrupt()];
+    const liveChain = () => this.#chain;
+    const onFinding = () => this.#pause.interrupt();
     const monitor = new TargetMonitor({ ...deps, catalog, history, activities, liveChain, onFinding });
     const { lastFull, firstPoint, checks } = history.record;
     const isUnlisted = lastFull !== undefined && lastFull.sequence > checks.chainStart;
@@ -338,7 +343,8 @@ for (const { id, fromMs } of monitor.otherHistories.values()) {
       this.#full === undefined && chain.last.id === point.id,
       "one full backup runs at a time, of its chain's last point",
     );
-    const [startedAt, isRepair] = [clock.now(), chain.state.kind === 'broken'];
+    const startedAt = clock.now();
+    const isRepair = chain.state.kind === 'broken';
     const upload = fullUploads.run(point.id, (signal) =>
       this.#upload(open, point, undefined, capture.streamFull(), new Catalog(target, { signal })),
     );
@@ -357,7 +363,9 @@ for (const { id, fromMs } of monitor.otherHistories.values()) {
       return this.#activities.problem('full');
     });
     const uploaded = upload.then(() => undefined, describeFailure);
-    [this.#chain, this.#full, this.#isNewChainWanted] = [chain, { chain, uploaded, done }, false];
+    this.#chain = chain;
+    this.#full = { chain, uploaded, done };
+    this.#isNewChainWanted = false;
     return uploaded;
   }
 

@@ -118,7 +118,8 @@ export class GuardedTarget implements BackupTarget {
     signal: AbortSignal | undefined,
     iteration?: AbortController,
   ): Promise<T> {
-    const [scale, controller] = [this.#scaleOf(kind), iteration ?? new AbortController()];
+    const scale = this.#scaleOf(kind);
+    const controller = iteration ?? new AbortController();
     const { factor } = scale;
     return new Promise((resolve, reject) => {
       throwIfAborted(signal);

@@ -173,7 +173,8 @@ export class History {
     previousId: string | undefined,
     checks: CheckProgress,
   ): Promise<RestorePoint> {
-    const [id, sequence] = [this.#writer + randomHex(this.#deps.random, 8), this.#record.sequence + 1];
+    const id = this.#writer + randomHex(this.#deps.random, 8);
+    const sequence = this.#record.sequence + 1;
     const newest = Object.entries({ ...this.#record.writers, [this.#writer]: sequence }).sort((a, b) => b[1] - a[1]);
     const writers = Object.fromEntries(newest.slice(0, WRITERS_MAX));
     const pointIds = previousId === undefined ? [id] : [id, previousId];

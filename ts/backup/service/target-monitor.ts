@@ -130,7 +130,8 @@ export class TargetMonitor {
     const { activities, clock } = this.#deps;
     for (let nextAt = clock.now() + LISTING_INTERVAL_MS; ; ) {
       await this.#pauses.listing.wait(nextAt - clock.now());
-      const [waiters, startedAt] = [this.#listingWaiters.splice(0), clock.now()];
+      const waiters = this.#listingWaiters.splice(0);
+      const startedAt = clock.now();
       const succeeded = await activities.attempt('listing', () => this.#checkLiveChain());
       for (const resolve of waiters) resolve(activities.problem('listing'));
       const intervalMs = this.#listingWaiters.length > 0 ? 0 : LISTING_INTERVAL_MS;
@@ -189,7 +190,8 @@ export class TargetMonitor {
     this.otherHistories = new Map(from === 0 ? [] : known);
     for (const other of index.histories.values()) {
       const earlier = from === 0 ? undefined : known.get(other.id);
-      const [fromMs, forkedAtMs] = [(earlier ?? other).fromMs, earlier?.forkedAtMs ?? other.forkedAtMs];
+      const fromMs = (earlier ?? other).fromMs;
+      const forkedAtMs = earlier?.forkedAtMs ?? other.forkedAtMs;
       if (other.id !== id) this.otherHistories.set(other.id, { ...other, fromMs, forkedAtMs });
     }
     if (this.copySequence !== undefined || this.otherHistories.size > known.size) onFinding();
@@ -372,7 +374,8 @@ for (const file of [increment, full])
   async #deleteChains([first = 0, ...ends]: readonly number[]): Promise<void> {
     const { catalog, history, report, clock } = this.#deps;
     const deadline = clock.now() + RETENTION_INTERVAL_MS;
-    let [from, fileCount] = [first, 0];
+    let from = first;
+    let fileCount = 0;
     try {
       for (const end of ends) {
         const mayContinue = async () => clock.now() < deadline && (await this.#mayDelete(end));

@@ -91,7 +91,8 @@ export class ChainLoader {
   async chainTo({ historyId, point, index }: FoundPoint, fullName?: string): Promise<Chain | undefined> {
     const starts = index.chainsOf(historyId).map(({ full }) => full.point.sequence);
     const increments: BackupObject[] = [];
-    let [id, end] = [point.id, point.sequence + 1];
+    let id = point.id;
+    let end = point.sequence + 1;
     for (const from of starts.filter((start) => start < end).reverse()) {
       const points = new Map<string, ListedPoint>();
       for await (const page of this.catalog.list({ from, end }))
@@ -123,7 +124,7 @@ export class ChainLoader {
       for (let object = remaining.pop(); object !== undefined && errors.length === 0; object = remaining.pop())
         await readFile(object).catch((error) => {
           if (errors.length === 0 && isUnusableFile(error)) this.catalog.exclude(object);
-errors.push(error);
+          errors.push(error);
         });
     };
     await Promise.all(Array.from({ length: CONCURRENT_DOWNLOADS }, readRemaining));
@@ -151,21 +152,21 @@ errors.push(error);
       if (isNewer(point, candidates[kind])) byHistory.set(historyId, { ...candidates, [kind]: point });
     });
     const newestMs = ({ restorable, lost }: Candidates) => Math.max(restorable?.timeMs ?? 0, lost?.timeMs ?? 0);
-const [newest] = [...byHistory].sort(([, a], [, b]) => newestMs(b) - newestMs(a));
-if (newest === undefined) throw this.#noPointError(index, wantedId);
-const [historyId, { restorable, lost }] = newest;
+    const [newest] = [...byHistory].sort(([, a], [, b]) => newestMs(b) - newestMs(a));
+    if (newest === undefined) throw this.#noPointError(index, wantedId);
+    const [historyId, { restorable, lost }] = newest;
     // Within a recoverable range, a lost point is on a branch that nothing continues.
     const { ranges } = coverageOf(index.chainsOf(historyId));
     const isCovered = ranges.some(({ fromMs, toMs }) => atMs !== undefined && fromMs <= atMs && atMs <= toMs);
     if (lost !== undefined && isNewer(lost, restorable) && !isCovered)
       throw this.#lostError(index, historyId, lost, restorable);
-if (restorable === undefined) throw this.#noPointError(index, wantedId);
-      const followsLaterTime = restorable.sequence > (firstLaterSequences.get(historyId) ?? restorable.sequence);
-      return { historyId, point: restorable, index, followsLaterTime };
-}
+    if (restorable === undefined) throw this.#noPointError(index, wantedId);
+    const followsLaterTime = restorable.sequence > (firstLaterSequences.get(historyId) ?? restorable.sequence);
+    return { historyId, point: restorable, index, followsLaterTime };
+  }
 
-#noPointError(index: PointIndex, wantedId: string | undefined): EraftError {
-const oldestMs = (wantedId === undefined ? index.chains : index.chainsOf(wantedId))[0]?.full.point.timeMs;
+  #noPointError(index: PointIndex, wantedId: string | undefined): EraftError {
+    const oldestMs = (wantedId === undefined ? index.chains : index.chainsOf(wantedId))[0]?.full.point.timeMs;
     if (oldestMs !== undefined)
       return this.#missingError(`has no restore point that early. The oldest one is ${formatTime(oldestMs)}`);
     return this.#missingError(`has no restore point${wantedId === undefined ? '' : ` of history ${wantedId}`}`);

@@ -7,6 +7,7 @@ import { types } from 'node:util';
 import type { CompletedPart, GetObjectCommandOutput, S3 } from '@aws-sdk/client-s3';
 import { TimeoutScale } from '../../base/backoff.js';
 import { EraftError } from '../../base/errors.js';
+import { MiB } from '../../base/limits.js';
 import { clearTimeout, now, setImmediate, setTimeout, unixMs } from '../../base/timers.js';
 import { sortListing } from './sorted-listing.js';
 import {
@@ -17,7 +18,6 @@ import {
   type StoredObject,
   throwIfAborted,
 } from './target.js';
-import { MiB } from '../../base/limits.js';
 
 export interface S3Location {
   readonly bucket: string;
@@ -106,7 +106,8 @@ export class S3Target implements BackupTarget {
     for (let offset = 0, interruptions = 0; ; body = undefined) {
       try {
         for await (const chunk of this.#chunksOf(body ?? (await this.#resumeDownload(name, offset, signal)), signal)) {
-          [offset, interruptions] = [offset + chunk.length, 0];
+          offset = offset + chunk.length;
+          interruptions = 0;
           yield chunk;
         }
         return;
@@ -230,7 +231,8 @@ export class S3Target implements BackupTarget {
     const controller = new AbortController();
     const abort = (): void => controller.abort();
     const aborted = new Promise<never>((_, reject) => controller.signal.addEventListener('abort', reject));
-    const [startedAt, timeoutMs] = [now(), this.#timeoutMs + extraMs];
+    const startedAt = now();
+    const timeoutMs = this.#timeoutMs + extraMs;
     const scale = this.#scaleOf(`${action} ${Math.round(Math.log2(timeoutMs))}`);
     const timer = setTimeout(abort, scale.factor * timeoutMs);
     signal?.addEventListener('abort', abort);

@@ -14,14 +14,15 @@ export async function* sortListing<T extends { readonly name: string }>(
 ): AsyncGenerator<T[]> {
   for (let { after } = range; ; ) {
     const groups = new Map<string, T[]>();
-    let [before, heldCount] = [range.before, 0];
+    let before = range.before;
+    let heldCount = 0;
     for await (const page of readPages()) {
       for (const entry of page) {
         if (entry.name <= after || entry.name >= before) continue;
         const prefix = entry.name.slice(0, GROUP_PREFIX_LENGTH);
         const group = groups.get(prefix);
-if (group === undefined) groups.set(prefix, [entry]);
-else group.push(entry);
+        if (group === undefined) groups.set(prefix, [entry]);
+        else group.push(entry);
         if (++heldCount <= heldMax || groups.size === 1) continue;
         // Leave the last group to the next pass.
         before = [...groups.keys()].sort().at(-1) ?? before;
