@@ -7,14 +7,14 @@ type List = readonly Uint8Array[];
 /** Up to this length, a loop copies faster than `TypedArray.set`. */
 const SHORT_ITEM_BYTES_MAX = 8;
 
-/** Returns the size of the result of `encodeLists`. */
+/** Returns the encoded size of `lists`. */
 export function listsBytes(lists: readonly List[]): number {
   let bytes = 4 * lists.length;
   for (const list of lists) for (const item of list) bytes += 4 + item.length;
   return bytes;
 }
 
-/** Lists that encode themselves. */
+/** Writes encoded lists directly into the output, so that their items need no arrays of their own. */
 export interface ListSource {
   readonly listsBytesMax: number;
   /** May use all of `listsBytesMax`. Returns the offset after the lists. */

@@ -19,6 +19,7 @@ import { malformed, readU64, TableReader } from './table-reader.js';
  */
 export const CHANGE = { put: 1, delete: 2, split: 3, touch: 4, lockAvailable: 5, message: 6 } as const;
 
+/** `| kind and flags u8 | cause u8 | key length u16 | value length u32 | operand u64 | position u64 |` */
 const CHANGE_HEADER_BYTES = 24;
 /** The other bits of a change's kind hold the type of its value, and `HAS_TTL`. */
 const KIND_MASK = 0xf;

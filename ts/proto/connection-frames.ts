@@ -107,7 +107,7 @@ export function decodeHello(body: Uint8Array): Hello {
   return {
     versionMin: table.u16(HELLO.versionMin),
     versionMax: table.u16(HELLO.versionMax),
-    features: features(table, HELLO.features),
+    features: readFeatures(table, HELLO.features),
     cluster: table.optionalString(HELLO.cluster, NAME_BYTES_MAX),
     client: table.string(HELLO.client, NAME_BYTES_MAX),
   };
@@ -136,7 +136,7 @@ export function decodeWelcome(body: Uint8Array): Welcome {
   const table = new TableReader(body);
   return {
     version: table.u16(WELCOME.version),
-    features: features(table, WELCOME.features),
+    features: readFeatures(table, WELCOME.features),
     cluster: table.string(WELCOME.cluster, NAME_BYTES_MAX),
     node: table.u32(WELCOME.node),
     server: table.string(WELCOME.server, NAME_BYTES_MAX),
@@ -256,7 +256,7 @@ function truncateMessage(message: string): string {
   return message.length * 3 <= MESSAGE_BYTES_MAX ? message : `${message.slice(0, MESSAGE_BYTES_MAX / 3 - 1)}…`;
 }
 
-function features(table: TableReader, slot: number): Features {
+function readFeatures(table: TableReader, slot: number): Features {
   const [low, high] = table.u64Halves(slot);
   return (BigInt(high) << 32n) | BigInt(low);
 }

@@ -73,6 +73,7 @@ export const BACKUP_DEFAULTS = { fullEveryMs: DAY_MS, retentionMs: 7 * DAY_MS } 
 export const BACKUP_PERIOD_MS_MIN = 1_000;
 /** How long a node that stops, or a client that turns backup off, waits for a last restore point. */
 export const LAST_POINT_MS = 5_000;
+/** The limit of the codecs. The node that opens a location applies the stricter one of `BackupOptions.target`. */
 export const BACKUP_TARGET_LENGTH_MAX = 1_024;
 
 const isPeriod = (ms: unknown): boolean => Number.isSafeInteger(ms) && (ms as number) >= BACKUP_PERIOD_MS_MIN;

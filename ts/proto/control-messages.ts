@@ -345,26 +345,26 @@ export function decodeControlMessages(json: Uint8Array): readonly ControlMessage
   return messages;
 }
 
-const isUint32Id: Validator = (value) => isId(value) && (value as number) <= UINT32_MAX;
-const isId: Validator = (value) => isNonNegativeInteger(value) && value !== 0;
+const isPositive: Validator = (value) => isNonNegativeInteger(value) && value !== 0;
+const isPositiveU32: Validator = (value) => isPositive(value) && (value as number) <= UINT32_MAX;
 const isKey: Validator = (value) => isStringUpTo(KEY_LENGTH_MAX)(value) && !/[^\0-\xff]/.test(value as string);
-const isNodeList = isListOf(isUint32Id, NODES_MAX);
+const isNodeList = isListOf(isPositiveU32, NODES_MAX);
 const isSumList = isListOf(isNonNegativeInteger, SUMS_MAX);
 const CLOCK_REQUEST_FIELDS = { sentAtMonotonicMs: isNonNegativeInteger, sentAtUnixMs: isNonNegativeInteger };
-const LEASE_HOLDER_FIELDS = { replica: isId, holderId: isNonNegativeInteger };
-const LEASE_REQUEST_FIELDS = { ...LEASE_HOLDER_FIELDS, term: isId, sentAt: isNonNegativeInteger };
+const LEASE_HOLDER_FIELDS = { replica: isPositive, holderId: isNonNegativeInteger };
+const LEASE_REQUEST_FIELDS = { ...LEASE_HOLDER_FIELDS, term: isPositive, sentAt: isNonNegativeInteger };
 
 const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<string, Validator>>>> = {
   replicaTask: {
     term: isNonNegativeInteger,
-    id: isId,
+    id: isPositive,
     task: (value) => value === 'digest' || value === 'archive',
     index: isNonNegativeInteger,
     isUrgent: isBoolean,
   },
   replicaTaskReport: {
     term: isNonNegativeInteger,
-    id: isId,
+    id: isPositive,
     status: isTaggedUnion('kind', {
       running: {},
       digested: { digest: isStringUpTo(TASK_TEXT_LENGTH_MAX) },
@@ -374,41 +374,49 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
   },
   load: {
     utilizationPercent: isNonNegativeInteger,
-    leaders: isListOf(hasFields({ group: isUint32Id, opsPerSecond: isNonNegativeInteger }), LOAD_REPORT_LEADERS_MAX),
+    leaders: isListOf(hasFields({ group: isPositiveU32, opsPerSecond: isNonNegativeInteger }), LOAD_REPORT_LEADERS_MAX),
   },
   leaseRequest: LEASE_REQUEST_FIELDS,
-  leaseGrant: { ...LEASE_REQUEST_FIELDS, durationMs: isUint32Id, index: isId, logTimeHorizon: isNonNegativeInteger },
+  leaseGrant: {
+    ...LEASE_REQUEST_FIELDS,
+    durationMs: isPositiveU32,
+    index: isPositive,
+    logTimeHorizon: isNonNegativeInteger,
+  },
   leaseReturn: LEASE_HOLDER_FIELDS,
   damageNotice: {
     hasState: isBoolean,
     hasConflict: isOptional(isBoolean),
-    snapshotIndexMin: isOptional(isId),
+    snapshotIndexMin: isOptional(isPositive),
   },
-  damageReply: { index: isId, isImpaired: isOptional(isBoolean) },
-  copyRequest: { id: isId, purpose: (value) => value === 'removal' || value === 'lastCopy' || value === 'discard' },
+  damageReply: { index: isPositive, isImpaired: isOptional(isBoolean) },
+  copyRequest: {
+    id: isPositive,
+    purpose: (value) => value === 'removal' || value === 'lastCopy' || value === 'discard',
+  },
   copyConfirmation: {
-    id: isId,
-    replica: isId,
-    index: isId,
+    id: isPositive,
+    replica: isPositive,
+    index: isPositive,
     end: isKey,
     system: isBoolean,
     nodes: isNodeList,
     learners: isNodeList,
   },
-  discardSources: { id: isId, term: isId, index: isId, members: isListOf(isId, 2 * NODES_MAX) },
-  termStart: { term: isId, index: isId },
+  discardSources: { id: isPositive, term: isPositive, index: isPositive, members: isListOf(isPositive, 2 * NODES_MAX) },
+  termStart: { term: isPositive, index: isPositive },
   replicaMissing: {},
   replicaCreated: {},
   createReplica: {
-    replica: isId,
+    replica: isPositive,
     isVoter: isBoolean,
     index: isNonNegativeInteger,
     conf: isStringUpTo(CONF_LENGTH_MAX),
     start: isKey,
   },
-  replicaRemoved: { replica: isId, successor: isOptional(isId) },
-  checkMembership: { replica: isId },
-  replicaLost: { replica: isId },
+  replicaRemoved: { replica: isPositive, successor: isOptional(isPositive) },
+  checkMembership: { replica: isPositive },
+  replicaLost: { replica: isPositive },
   quiesce: { term: isNonNegativeInteger, index: isNonNegativeInteger },
   quiesced: { term: isNonNegativeInteger, index: isNonNegativeInteger },
   unquiesce: {},
@@ -417,11 +425,11 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
     sentAt: isNonNegativeInteger,
     roomBytes: isNonNegativeInteger,
     reserve: isOptional(hasFields({ bytes: isNonNegativeInteger, leftBytes: isNonNegativeInteger })),
-    links: isListOf(hasFields({ node: isUint32Id, roundTripMs: isOptional(isNonNegativeInteger) }), NODES_MAX),
+    links: isListOf(hasFields({ node: isPositiveU32, roundTripMs: isOptional(isNonNegativeInteger) }), NODES_MAX),
     syncMs: isOptional(isNonNegativeInteger),
     backlogPercent: isOptional(isNonNegativeInteger),
     replicationFault: isOptional(isReplicationFault),
-    durablePosition: isOptional(hasFields({ group: isUint32Id, replica: isId, index: isNonNegativeInteger })),
+    durablePosition: isOptional(hasFields({ group: isPositiveU32, replica: isPositive, index: isNonNegativeInteger })),
   },
   pong: { sentAt: isNonNegativeInteger },
   readClock: CLOCK_REQUEST_FIELDS,
@@ -434,7 +442,7 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
     system: isBoolean,
     nodes: isNodeList,
     learners: isNodeList,
-    leader: isOptional(isUint32Id),
+    leader: isOptional(isPositiveU32),
     hasSteppedDown: isBoolean,
     bytes: isNonNegativeInteger,
     confIndex: isNonNegativeInteger,
@@ -444,18 +452,18 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
   digest: { sums: isSumList },
   unreachableCount: { confIndex: isNonNegativeInteger, count: isNonNegativeInteger },
   split: {
-    id: isUint32Id,
+    id: isPositiveU32,
     key: isKey,
     end: isOptional(isKey),
     origin: isOptional(isOrigin),
     firstSplitKey: isOptional(isKey),
   },
   place: { nodes: isNodeList, confIndex: isNonNegativeInteger },
-  transferLeadership: { node: isUint32Id },
+  transferLeadership: { node: isPositiveU32 },
 };
 
 const hasFieldsOfType = isTaggedUnion('type', FIELD_VALIDATORS);
-const hasGroup = hasFields({ group: isUint32Id });
+const hasGroup = hasFields({ group: isPositiveU32 });
 
 function isControlMessage(message: unknown): message is ControlMessage {
   return hasGroup(message) && hasFieldsOfType(message);

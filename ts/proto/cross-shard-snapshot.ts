@@ -138,13 +138,12 @@ export function encodeCrossShardSnapshotRequest(request: CrossShardSnapshotReque
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeCrossShardSnapshotRequest(body: Uint8Array): CrossShardSnapshotRequest {
   const request = decodeJson(body, LIMITS.clientFrameBytesMax);
-  if (!isRequest(request))
-    throw malformed('invalid cross-shard snapshot request');
+  if (!isRequest(request)) throw malformed('invalid cross-shard snapshot request');
   return sanitizeRequest(request as CrossShardSnapshotRequest);
 }
 
 /** @throws ERAFT_FRAME_TOO_LARGE */
-export function encodeCrossShardSnapshot(
+export function encodeCrossShardSnapshotReply(
   reply: CrossShardSnapshot | StepReply | undefined,
   group: number,
   requestId: number,

@@ -1,12 +1,19 @@
 // The cluster's event log: its entries, and the frames with which clients read them.
 import { KiB, MiB } from '../base/limits.js';
 import { decodeJson } from './json-frames.js';
-import { hasFields, isListOf, isNonNegativeInteger, isOptional, isString, requirePositiveInteger } from './json-validators.js';
+import {
+  hasFields,
+  isListOf,
+  isNonNegativeInteger,
+  isOptional,
+  isString,
+  requirePositiveInteger,
+} from './json-validators.js';
 import { malformed } from './table-reader.js';
 
 /**
  * The store keeps each type's latest events in a ring buffer, its *ring*. The position of a type selects the ring, so
- * add new types at the end. There is room for 16.
+ * the order must not change. The store has 16 rings, and all are in use.
  */
 export const EVENT_TYPES = [
   'election',
@@ -69,23 +76,23 @@ export interface StoredEvent extends Omit<ClusterEvent, 'id'> {
   readonly writeId?: string | undefined;
 }
 
-const optionalInteger = isOptional(isNonNegativeInteger);
-const optionalString = isOptional(isString);
+const isOptionalInteger = isOptional(isNonNegativeInteger);
+const isOptionalString = isOptional(isString);
 const DATE_MS_MAX = 8.64e15;
 const COMMON_FIELDS = {
   timeMs: (ms: unknown) => isNonNegativeInteger(ms) && (ms as number) <= DATE_MS_MAX,
   type: isString,
-  node: optionalInteger,
-  shard: optionalInteger,
-  user: optionalString,
+  node: isOptionalInteger,
+  shard: isOptionalInteger,
+  user: isOptionalString,
   message: isString,
-  count: optionalInteger,
+  count: isOptionalInteger,
 };
 const isStoredEvent = hasFields({
   ...COMMON_FIELDS,
-  detail: optionalString,
-  deletedCount: optionalInteger,
-  writeId: optionalString,
+  detail: isOptionalString,
+  deletedCount: isOptionalInteger,
+  writeId: isOptionalString,
 });
 const isEventsReply = hasFields({ events: isListOf(hasFields({ ...COMMON_FIELDS, id: isNonNegativeInteger })) });
 

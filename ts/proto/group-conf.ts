@@ -293,7 +293,8 @@ function readMembers(table: TableReader): GroupConf['members'] {
       throw malformed(`member ${id} has invalid role ${role}`);
     const directoryId = member.optional('hex', MEMBER.directoryId) ?? null;
     const address = member.optionalString(MEMBER.address, ADDRESS_BYTES_MAX);
-    const [decommission, rebuild] = [member.table(MEMBER.decommission), member.table(MEMBER.rebuild)];
+    const decommission = member.table(MEMBER.decommission);
+    const rebuild = member.table(MEMBER.rebuild);
     members.set(id, {
       directoryId,
       role,

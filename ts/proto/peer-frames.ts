@@ -64,7 +64,7 @@ export interface PeerPrefix {
 /**
  * Decodes and validates a prefix, so that a corrupt length is rejected before any memory is allocated for the frame.
  *
- * @throws ERAFT_BAD_REQUEST
+ * @throws ERAFT_BAD_REQUEST, or ERAFT_VERSION if the peer uses another version of the protocol.
  */
 export function readPeerPrefix(bytes: Uint8Array, offset: number, frameBytesMax: number): PeerPrefix {
   if (crc32OfRange(bytes, offset, offset + PREFIX_CRC_OFFSET) !== u32At(bytes, offset + PREFIX_CRC_OFFSET)) {
@@ -159,7 +159,7 @@ export class FrameReader {
   #buffer: Uint8Array;
   #usedBytes = 0;
   #prefix: PeerPrefix | null = null; // the parsed prefix of the incomplete frame, if it has arrived
-  #nextFrameNumber = 0;
+  #nextSequence = 0;
 
   constructor(frameBytesMax: number) {
     this.frameBytesMax = frameBytesMax;
@@ -195,7 +195,6 @@ export class FrameReader {
       start = headStart + length;
       const head = this.#buffer.subarray(headStart, headStart + headLength);
       const tail = headLength === length ? NO_BYTES : this.#buffer.subarray(headStart + headLength, start);
-      // Throws if the checksum does not match.
       checkPeerBody(this.#prefix, head, tail);
       this.#prefix = null;
       sink(kind, head, tail);
@@ -217,10 +216,10 @@ export class FrameReader {
 
   #readAndCheckPrefix(offset: number): PeerPrefix {
     const prefix = readPeerPrefix(this.#buffer, offset, this.frameBytesMax);
-    if (prefix.sequence !== this.#nextFrameNumber)
-      throw malformed(`received frame number ${prefix.sequence}, expected ${this.#nextFrameNumber}`);
-    // Frame numbers wrap around at 32 bits.
-    this.#nextFrameNumber = (this.#nextFrameNumber + 1) >>> 0;
+    if (prefix.sequence !== this.#nextSequence)
+      throw malformed(`received frame number ${prefix.sequence}, expected ${this.#nextSequence}`);
+    // Sequence numbers wrap around at 32 bits.
+    this.#nextSequence = (this.#nextSequence + 1) >>> 0;
     return prefix;
   }
 
@@ -393,9 +392,9 @@ function readMessage(head: Uint8Array, offset: number, start: number): IncomingM
   const recordBytes = message.type === 'append' ? u32At(head, offset + RECORD_BYTES_OFFSET) : 0;
   if (message.type === 'append') {
     if (message.last < message.index) throw malformed('the last index of an append is below its previous index');
-    // An append has records exactly if its index range is not empty.
-    if (recordBytes > 0 !== message.last > message.index)
-      throw malformed('the index range of an append does not match its records');
+    const hasRecords = recordBytes > 0;
+    const hasEntries = message.last > message.index;
+    if (hasRecords !== hasEntries) throw malformed('the index range of an append does not match its records');
   }
   return { group: u32At(head, offset + 4), message, entries, start, end: start + recordBytes };
 }
@@ -436,7 +435,9 @@ function readMessageFields(head: Uint8Array, offset: number, entries: LogEntry[]
     }
     case TYPE.preVote:
     case TYPE.vote: {
-      const [index, logTerm, isTransfer] = [readU64(head, body), readU64(head, body + 8), head[body + 16] !== 0];
+      const index = readU64(head, body);
+      const logTerm = readU64(head, body + 8);
+      const isTransfer = head[body + 16] !== 0;
       return { type: tag === TYPE.vote ? 'vote' : 'preVote', from, to, term, index, logTerm, isTransfer };
     }
     case TYPE.preVoteReply:

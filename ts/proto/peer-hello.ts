@@ -86,9 +86,9 @@ export interface PeerRefusal {
 
 export const PEER_HELLO_BYTES_MAX = 4096;
 const TEXT_BYTES_MAX = 1024;
-/** Incarnations have the same format as directory ids, so they share these constants and the `DirectoryId` type. */
+/** Incarnations have the same format as directory ids, so they share this constant. */
 const DIRECTORY_ID_DIGITS = 16;
-/** The encoder omits a field that is zero, so an explicit zero must mean the same as no field. */
+/** What the decoder reads if the field is absent. */
 const ABSENT_DIRECTORY_ID = '0'.repeat(DIRECTORY_ID_DIGITS);
 export const KNOWN_INCARNATIONS_MAX = TEXT_BYTES_MAX / DIRECTORY_ID_DIGITS;
 
@@ -212,7 +212,7 @@ function readNodeIds(table: TableReader, slot: number): number[] {
   return Array.from({ length: count }, (_, i) => u32At(table.bytes, start + 4 * i));
 }
 
-function parseIncarnations(text: string): DirectoryId[] {
+function parseIncarnations(text: string): string[] {
   const incarnations = text.match(/[0-9a-f]{16}/g) ?? [];
   if (incarnations.length * DIRECTORY_ID_DIGITS !== text.length)
     throw malformed('the hello has an invalid list of incarnations');

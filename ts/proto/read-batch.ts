@@ -170,8 +170,8 @@ export function decodeReadResult(body: Uint8Array, offset = 0): ReadResult {
   };
 }
 
-// The fields `redis` of a ReadBatch and a ReadResult are opaque to the service, except for the parts of their headers on
-// which expiry and read leases depend.
+// The fields `redis` of a ReadBatch and a ReadResult are opaque to the service, except for the parts of their headers
+// on which expiry and read leases depend.
 
 export const REDIS_READ_HEADER = { bytes: 38, flagsOffset: 32 } as const;
 export const REDIS_READ_FLAG = { resp3: 1, scoped: 2, undeclaredKeys: 4 } as const;

@@ -134,6 +134,8 @@ const RESULT_BYTES = 24;
 const OPERATION_RESULT_BYTES = 9;
 /** V8 copies a slice up to this length. A longer one would keep its whole string alive. */
 const COPIED_SLICE_MAX = 12;
+/** A body with at most this many bytes per command is converted to text as a whole. */
+const SMALL_RESULT_BYTES = 64;
 const VALUE_OMITTED = 1;
 const TYPE_SHIFT = 1;
 const WATCHED_KEY_CHANGED = 1 << 4;
@@ -190,7 +192,7 @@ class ResultReader {
       else if (type === 'conditionsFailed') {
         results.push({ type, failed });
         failed = [];
-      } else break;
+      } else break; // rejected below, because `failed` is not empty
     }
     if (failed.length > 0) throw malformed('a failed condition does not precede the result of its transaction');
     if (this.#valueEnd !== data.start + data.count) throw malformed('the value lengths do not match the data length');
@@ -287,7 +289,10 @@ class ResultReader {
   }
 
   #text(): string {
-    if (this.#valueEnd - this.#valueStart > COPIED_SLICE_MAX || this.#body.length > 64 * this.#commandCount)
+    if (
+      this.#valueEnd - this.#valueStart > COPIED_SLICE_MAX ||
+      this.#body.length > SMALL_RESULT_BYTES * this.#commandCount
+    )
       return toLatin1(this.#body.subarray(this.#valueStart, this.#valueEnd));
     // For many tiny values, one conversion of the batch is much cheaper than one for each.
     this.#bodyText ??= toLatin1(this.#body);

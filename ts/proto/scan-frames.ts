@@ -101,7 +101,8 @@ export function decodeScanRequest(body: Uint8Array): ScanRequest {
 }
 
 function readSnapshot(table: TableReader): ScanSnapshot {
-  const [id, opens] = [table.u64(SCAN_REQUEST.snapshotId), table.bool(SCAN_REQUEST.openSnapshot)];
+  const id = table.u64(SCAN_REQUEST.snapshotId);
+  const opens = table.bool(SCAN_REQUEST.openSnapshot);
   if (id === 0) return opens ? SNAPSHOT.open : SNAPSHOT.none;
   if (opens) throw malformed('a scan both opens and names a read snapshot');
   return { type: 'existing', id };

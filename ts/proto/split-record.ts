@@ -1,4 +1,4 @@
-// Codec for the payload of the log entry that splits a shard. The shard's Raft group, the parent, keeps the keys below
+// Encodes the payload of the log entry that splits a shard. The shard's Raft group, the parent, keeps the keys below
 // `key`, and a new child group receives the others.
 //
 // ```text

@@ -259,23 +259,6 @@ export interface ClusterStatus {
   readonly consistency?: ConsistencyStatus;
 }
 
-/**
- * Parses the JSON of a StatusReply.
- *
- * @throws ERAFT_BAD_REQUEST if it is not a `ClusterStatus`.
- */
-export function parseClusterStatus(json: string): ClusterStatus {
-  const value = readJson(json);
-  if (!isClusterStatus(value)) throw malformed('the status lacks required fields');
-  return value as ClusterStatus;
-}
-
-const isClusterStatus = hasFields({
-  clusterId: isNullable(isString),
-  leader: isNullable(isNumber),
-  nodes: isListOf(hasFields({ id: isNumber, address: isOptional(isString), reachable: isBoolean, role: isString })),
-});
-
 /** Damage to a node's data. Each list has at most 32 items. */
 export interface DamageStatus {
   /** Present while the node has a damaged store. `ranges` describes the unreadable keys that it has located so far. */
@@ -303,3 +286,20 @@ export interface ReplicaFault {
    */
   readonly cause: 'noData' | 'logRepair' | 'lost' | 'refused' | 'notCreated' | 'retained';
 }
+
+/**
+ * Parses the JSON of a StatusReply.
+ *
+ * @throws ERAFT_BAD_REQUEST if it is not a `ClusterStatus`.
+ */
+export function parseClusterStatus(json: string): ClusterStatus {
+  const value = readJson(json);
+  if (!isClusterStatus(value)) throw malformed('the status lacks required fields');
+  return value as ClusterStatus;
+}
+
+const isClusterStatus = hasFields({
+  clusterId: isNullable(isString),
+  leader: isNullable(isNumber),
+  nodes: isListOf(hasFields({ id: isNumber, address: isOptional(isString), reachable: isBoolean, role: isString })),
+});

@@ -84,8 +84,8 @@ export function decodeBatchRanges(body: Uint8Array): CountedRange[] {
 }
 
 /**
- * Encodes the value of a prepare command, with as many of the sorted `keys` as fit. A key in `gaps` stands for the range
- * that starts there (kv/txn/lock-plan.ts). `decode_lock_requests` in payload.rs describes the format.
+ * Encodes the value of a prepare command, with as many of the sorted `keys` as fit. A key in `gaps` stands for the
+ * range that starts there (kv/txn/lock-plan.ts). `decode_lock_requests` in payload.rs describes the format.
  */
 export function encodeLockRequests(
   keys: readonly string[],
@@ -118,7 +118,9 @@ function u32Text(number: number): string {
 
 /** Decodes the value of a prepare command. `keys` includes the first key of each gap. */
 export function decodeLockRequests(value: Uint8Array): { keys: string[]; gaps: KeyRange<string>[] } {
-  const [text, keys, gaps] = [toLatin1(value), [] as string[], [] as KeyRange<string>[]];
+  const text = toLatin1(value);
+  const keys: string[] = [];
+  const gaps: KeyRange<string>[] = [];
   let offset = 0;
   const readU16 = (): number => (value[offset++] ?? 0) + ((value[offset++] ?? 0) << 8);
   const readText = (length: number): string => {
@@ -127,7 +129,8 @@ export function decodeLockRequests(value: Uint8Array): { keys: string[]; gaps: K
   };
   const readKey = (): string => readText(readU16());
   while (offset < text.length) {
-    const [tag = 0, key] = [value[offset++], readKey()];
+    const tag = value[offset++] ?? 0;
+    const key = readKey();
     keys.push(key);
     if ((tag & WANTS.pages) !== 0) readText(readU16() + readU16() * 0x1_0000); // the page hint
     if (tag !== GAP_TAG) continue;

@@ -38,7 +38,7 @@ export interface Vitals {
   readonly cpuMs: number;
   /** The resident memory of the node's process, in bytes. Absent if it is unavailable. */
   readonly memoryBytes?: number | undefined;
-  /** The option `memoryBytes`. */
+  /** The node's memory budget, which the option `memoryBytes` sets. */
   readonly memoryBudgetBytes?: number | undefined;
   /** The memory limit of the node's container, or else the memory of its machine, in bytes. */
   readonly memoryLimitBytes?: number | undefined;
@@ -60,9 +60,7 @@ export interface Vitals {
   readonly syncs: number;
   /** How long the current fsync has been running, in milliseconds. */
   readonly syncPendingMs: number;
-  /**
-   * The number of elections in the last five minutes in the meta group.
-   */
+  /** The number of elections in the meta group in the last five minutes. */
   readonly elections: number;
   /**
    * True if the node is receiving a snapshot and has no other problem. The `problem` field of its status then reports

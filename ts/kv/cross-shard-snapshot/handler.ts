@@ -8,7 +8,7 @@ import type { ClusterView } from '../../multiraft/cluster-view.js';
 import {
   type CrossShardSnapshot,
   type CrossShardSnapshotRequest,
-  encodeCrossShardSnapshot,
+  encodeCrossShardSnapshotReply,
   type StepReply,
 } from '../../proto/cross-shard-snapshot.js';
 import { FRAME, frameBody, META_GROUP } from '../../proto/frame.js';
@@ -69,7 +69,7 @@ export class CrossShardSnapshotHandler {
   handle(request: CrossShardSnapshotRequest, pending: PendingRequest): void {
     const node = pending.requester instanceof PeerRequester ? pending.requester.sink.node : undefined;
     this.#execute(request, pending, node)
-      .then((snapshot) => pending.reply(encodeCrossShardSnapshot(snapshot, pending.group, pending.requestId)))
+      .then((snapshot) => pending.reply(encodeCrossShardSnapshotReply(snapshot, pending.group, pending.requestId)))
       .catch((error) => pending.reject(asEraftError(error)));
   }
 
