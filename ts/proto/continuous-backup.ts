@@ -44,9 +44,13 @@ export interface BackupStatus {
   readonly nowMs?: number | undefined;
   /** The id of a shard that prevents restore points, because it is unavailable. */
   readonly blockedShard?: number | undefined;
-  /** The id of the history that this cluster writes, for `eraft restore --history`. `ranges` are those of this history. */
+  /**
+   * The id of the history that this cluster writes, for `eraft restore --history`. `ranges` are those of this history.
+   */
   readonly history?: string | undefined;
-  /** The histories that copies of this cluster have written to the target, at most 100. Retention deletes none of them. */
+  /**
+   * The histories that copies of this cluster have written to the target, at most 100. Retention deletes none of them.
+   */
   readonly otherHistories?: readonly {
     readonly id: string;
     readonly fromMs: number;
@@ -61,7 +65,9 @@ export interface BackupStatus {
    * are checked only by `eraft backup verify`.
    */
   readonly verifiedAtMs?: number | undefined;
-  /** Descriptions of the files that are damaged or missing in older chains, at most ten. `ranges` omit what they lose. */
+  /**
+   * Descriptions of the files that are damaged or missing in older chains, at most ten. `ranges` omit what they lose.
+   */
   readonly damage?: readonly string[];
 }
 

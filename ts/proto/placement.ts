@@ -60,7 +60,9 @@ export interface WireShardInfo {
   /** The key range [start, end), base64-encoded. An empty bound means unbounded. */
   readonly start: string;
   readonly end: string;
-  /** The ids of the nodes that have a voter. `learners` lists the nodes that are still receiving or leaving the shard. */
+  /**
+   * The ids of the nodes that have a voter. `learners` lists the nodes that are still receiving or leaving the shard.
+   */
   readonly nodes: readonly number[];
   readonly learners: readonly number[];
   /** The leader's node id, if a leader is known. */
@@ -130,7 +132,14 @@ export function decodePlacementRequest(body: Uint8Array): PlacementRequest {
       if (!isKey(start) || !isKey(end) || (key !== undefined && !isKey(key)))
         throw malformed('a key of the split request is not valid base64 or is too long');
       if (by !== 'size' && by !== 'load') throw malformed('unknown split cause');
-      return { type, by, limit: requirePositiveInteger(limit, SPLIT_LIMIT_MAX, 'limit'), start, end, ...(key !== undefined && { key }) };
+      return {
+        type,
+        by,
+        limit: requirePositiveInteger(limit, SPLIT_LIMIT_MAX, 'limit'),
+        start,
+        end,
+        ...(key !== undefined && { key }),
+      };
     case 'move':
       if (!Array.isArray(nodes) || nodes.length === 0 || nodes.length > NODES_MAX)
         throw malformed(`nodes must be a list of 1 to ${NODES_MAX} node ids`);
@@ -141,7 +150,11 @@ export function decodePlacementRequest(body: Uint8Array): PlacementRequest {
         ...readForce(fields),
       };
     case 'lead':
-      return { type, shard: requirePositiveInteger(shard, UINT32_MAX, 'shard'), node: requirePositiveInteger(node, UINT32_MAX, 'node') };
+      return {
+        type,
+        shard: requirePositiveInteger(shard, UINT32_MAX, 'shard'),
+        node: requirePositiveInteger(node, UINT32_MAX, 'node'),
+      };
     case 'release':
       return { type, shard: requirePositiveInteger(shard, UINT32_MAX, 'shard'), ...readForce(fields) };
     case 'replicas':

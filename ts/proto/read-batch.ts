@@ -28,7 +28,9 @@ export const CONSISTENCY = { linearizable: 0, stale: 1 } as const;
 export const READ_FLAG = { noValues: 1, absenceTokens: 2, pointInTime: 4 } as const;
 
 const LENGTHS_OFFSET = 56;
-/** Its own size, the table's size, and the offsets of consistency, flags, min_revision, lengths, data and snapshot_id. */
+/**
+ * Its own size, the table's size, and the offsets of consistency, flags, min_revision, lengths, data and snapshot_id.
+ */
 const VTABLE = new Uint8Array(Uint16Array.of(16, 32, 28, 29, 4, 20, 24, 12).buffer);
 const TWO_POW_32 = 0x1_0000_0000;
 
@@ -177,7 +179,11 @@ export const REDIS_READ_HEADER = { bytes: 38, flagsOffset: 32 } as const;
 export const REDIS_READ_FLAG = { resp3: 1, scoped: 2, undeclaredKeys: 4 } as const;
 export const REDIS_RESULT_HEADER = { bytes: 18, overdueOffset: 16 } as const;
 
-/** Returns the position of the u64 log time from which a ReadBatch's commands compute TTLs. @throws ERAFT_BAD_REQUEST */
+/**
+ * Returns the position of the u64 log time from which a ReadBatch's commands compute TTLs.
+ *
+ * @throws ERAFT_BAD_REQUEST
+ */
 export function redisLogTimeOffset(readBatch: Uint8Array): number {
   const { start, count } = new TableReader(readBatch).vector(READ_BATCH.redis, 1);
   if (count < REDIS_READ_HEADER.bytes) throw malformed('the Redis reads are truncated');

@@ -72,7 +72,10 @@ export function encodeBackupRecordScan(): Uint8Array {
   return encodeScan('continuous-backup', {});
 }
 
-/** Encodes a frame that replaces the backup record if it still has this revision. The response does not say whether it had, so the caller must read the record again. */
+/**
+ * Encodes a frame that replaces the backup record if it still has this revision. The response does not say whether it
+ * had, so the caller must read the record again.
+ */
 export function encodeBackupRecordWrite(revision: number, value: string): Uint8Array {
   return encodeBatch([createCommand(COMMAND.backupRecord, '', value, { expectedRevision: revision })]);
 }

@@ -50,7 +50,9 @@ export async function prepareCluster(client: Client, part: Part, isEmpty: boolea
     notify(`restored ${formatCount(restoredCount, 'user')}. Revoke again any access that you revoked after the backup`);
 }
 
-/** Splits the cluster like the backup while it is empty, so that no node has to hold all keys until its shard splits. */
+/**
+ * Splits the cluster like the backup while it is empty, so that no node has to hold all keys until its shard splits.
+ */
 async function spreadShards(client: Client, snapshots: readonly InspectedSnapshot[], notify: (line: string) => void) {
   const { cluster } = client;
   const starts = snapshots.filter(({ system, start }) => !system && start !== '').map(({ start }) => start);
@@ -63,23 +65,23 @@ async function spreadShards(client: Client, snapshots: readonly InspectedSnapsho
   // Without force, five voters would refuse the first split, which gives each shard the default number of replicas.
   for (const start of starts)
     await cluster.split(Buffer.from(start, 'hex'), { force: true, timeoutMs: CLUSTER_CHANGE_TIMEOUT_MS });
-await waitForPlacement(cluster, nodeIds);
+  await waitForPlacement(cluster, nodeIds);
   const replicas = formatCount((await cluster.shards()).shards[0]?.nodes.length ?? 0, 'replica');
   notify(`split the cluster into the ${starts.length + 1} shards of the backup, with ${replicas} each`);
 }
 
 /** Waits until the replicas are spread evenly over the nodes, or have stopped moving. */
 async function waitForPlacement(cluster: Client['cluster'], nodeIds: readonly number[]): Promise<void> {
-let lastPlacement: unknown;
-let quietMs = 0;
-while (quietMs < PLACEMENT_QUIET_MS) {
+  let lastPlacement: unknown;
+  let quietMs = 0;
+  while (quietMs < PLACEMENT_QUIET_MS) {
     const placement = (await cluster.shards()).shards.map(({ nodes }) => nodes);
     const counts = nodeIds.map((id) => placement.filter((nodes) => nodes.includes(id)).length);
     if (Math.max(...counts) - Math.min(...counts) <= 1) break;
     quietMs = isDeepStrictEqual(placement, lastPlacement) ? quietMs + POLL_MS : 0;
     lastPlacement = placement;
-await delay(POLL_MS);
-}
+    await delay(POLL_MS);
+  }
 }
 
 /** Returns false if the cluster has a different user with the same name. */
@@ -89,8 +91,8 @@ async function restoreUser({ users }: Client, { name, rights, tokens }: StoredUs
   if (!isDeepStrictEqual(existingRights, rights)) return false;
   for (const { hash, expiresAt } of tokens) {
     const ttlMs = expiresAt === null ? undefined : Math.ceil(expiresAt - Date.now());
-const hasExpired = ttlMs !== undefined && ttlMs <= 0;
-if (!hasExpired && !existingTokens.some(({ id }) => id === tokenIdFromHash(hash)))
+    const hasExpired = ttlMs !== undefined && ttlMs <= 0;
+    if (!hasExpired && !existingTokens.some(({ id }) => id === tokenIdFromHash(hash)))
       await users.restoreToken(name, hash, ttlMs);
   }
   return true;

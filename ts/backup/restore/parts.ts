@@ -47,7 +47,9 @@ const FILE_OVERHEAD_BYTES = 4 * KiB;
 const COPIES_PER_PART = 4;
 const PART_BYTES_MIN = 256 * KiB;
 
-/** Yields the parts in key order. Each is deleted when the next is requested. All files are verified before the first. */
+/**
+ * Yields the parts in key order. Each is deleted when the next is requested. All files are verified before the first.
+ */
 export async function* unpackParts(files: BackupFiles, range: KeyRange, options: PartOptions): AsyncGenerator<Part> {
   const { onStep } = options;
   const filesDir = join(options.dir, 'files');

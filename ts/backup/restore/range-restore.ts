@@ -128,7 +128,9 @@ export class RangeRestore {
     return liveDigest === (await contentDigest(this.#backup, { key, collection }));
   }
 
-  /** Makes the cluster's key equal to the backup's. Returns false if the key is not in the state that the scan showed. */
+  /**
+   * Makes the cluster's key equal to the backup's. Returns false if the key is not in the state that the scan showed.
+   */
   async #write({ key, saved, live }: Pair): Promise<boolean> {
     // A key that exists although the scan omitted it is a lock or is new, so the write would be refused.
     if (this.#options.dryRun) return live !== undefined || !(await this.#cluster.has(key));

@@ -144,7 +144,10 @@ class RunningClusterRestore {
     }
   }
 
-  /** Checks that the restore is what the user meant, records its event, and prepares a cluster that takes the place of another. Returns the options that resume the restore. */
+  /**
+   * Checks that the restore is what the user meant, records its event, and prepares a cluster that takes the place of
+   * another. Returns the options that resume the restore.
+   */
   async #begin(part: Part, point: SourcePoint): Promise<string[]> {
     const client = this.#client;
     const { all, prefix, merge, replace = false, dryRun, at, fromOtherCluster } = this.#flags;
@@ -195,7 +198,7 @@ class RunningClusterRestore {
       );
     if (historyId === undefined || this.#flags.history !== undefined) return undefined;
     const history = (await cluster.backupStatus().catch(() => null))?.history; // The user may lack the permission.
-if (history === undefined || history === historyId) return undefined;
+    if (history === undefined || history === historyId) return undefined;
     return `the backup has history ${historyId}, but the cluster writes history ${history}, so it may be that of a copy`;
   }
 

@@ -97,7 +97,9 @@ export class BackupSchedule {
   #full: RunningFull | undefined;
   /** The earliest start of a full backup that was not requested. */
   #nextFullAt = 0;
-  /** The pause after the last repair. It doubles with each, so that a target that damages every upload is not filled. */
+  /**
+   * The pause after the last repair. It doubles with each, so that a target that damages every upload is not filled.
+   */
   #repairPauseMs = 0;
   #isNewChainWanted = false;
   #blockedShard: number | undefined;
@@ -223,8 +225,8 @@ export class BackupSchedule {
       await history.leave(monitor.copySequence, this.#chain?.last.timeMs);
       throw new RestartError();
     }
-if (!hasOtherWriter(this.progress)) return;
-for (const { id, fromMs } of monitor.otherHistories.values()) {
+    if (!hasOtherWriter(this.progress)) return;
+    for (const { id, fromMs } of monitor.otherHistories.values()) {
       if (this.#reportedHistories.has(id)) continue;
       this.#reportedHistories.add(id);
       // Then new points depend on no file that the copy regards as its own past.
@@ -400,14 +402,16 @@ for (const { id, fromMs } of monitor.otherHistories.values()) {
 
   /** The requests of a schedule that has ended are left to the next one. */
   #settle(requests: readonly PointRequest[], problem: string | undefined, timeMs = 0): void {
-if (this.#deps.signal.aborted) return;
-for (const request of requests)
+    if (this.#deps.signal.aborted) return;
+    for (const request of requests)
       request.settle(problem === undefined ? { state: 'done', timeMs } : { state: 'failed', problem });
   }
 }
 
 function describeChecks({ history: { record }, monitor }: OpenTarget): Partial<BackupStatus> {
-  const others = [...monitor.otherHistories.values()].sort((a, b) => a.toMs - b.toMs).slice(-STATUS_ITEMS_MAX.histories);
+  const others = [...monitor.otherHistories.values()]
+    .sort((a, b) => a.toMs - b.toMs)
+    .slice(-STATUS_ITEMS_MAX.histories);
   const newest = others.at(-1);
   return {
     history: record.id,

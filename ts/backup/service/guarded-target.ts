@@ -9,7 +9,9 @@ import { type BackupTarget, type NameRange, type StoredObject, throwIfAborted } 
 
 /** An operation fails after this long without progress. The next one of its kind then gets more time. */
 const STALL_MS = 30_000;
-/** A large upload gets one more second per MiB, up to this limit, because the target buffers and assembles its parts. */
+/**
+ * A large upload gets one more second per MiB, up to this limit, because the target buffers and assembles its parts.
+ */
 const UPLOAD_STALL_MS_MAX = 300_000;
 /** Bounds the time for which a slow upload pins its snapshot. */
 const UPLOAD_MS_MAX = 24 * 3_600_000;

@@ -154,7 +154,10 @@ export class TargetMonitor {
     }
   }
 
-  /** Lists the live chain, and updates `chains`. Among `pointIds`, `newest` is the last that is listed, and `found` the last that is restorable. The next listing starts at the chain of `found`. */
+  /**
+   * Lists the live chain, and updates `chains`. Among `pointIds`, `newest` is the last that is listed, and `found` the
+   * last that is restorable. The next listing starts at the chain of `found`.
+   */
   async #listFromChainStart(pointIds: readonly string[]) {
     const { id } = this.#deps.history.record;
     const from = this.progress.chainStart;
@@ -227,8 +230,8 @@ export class TargetMonitor {
     for await (const page of catalog.list(verification)) {
       for (const { historyId, point, increment, full } of page) {
         verification.from = point.sequence;
-if (historyId !== history.record.id) continue;
-for (const file of [increment, full])
+        if (historyId !== history.record.id) continue;
+        for (const file of [increment, full])
           if (file?.isIntact) await catalog.verify(file).catch((error) => this.#onReadFailure(file, error));
       }
     }
@@ -316,7 +319,10 @@ for (const file of [increment, full])
     await catalog.target.discardAbandonedUploads(signal);
   }
 
-  /** Returns for how long no point has been added. The count starts again when the wall clocks jump, because a jump during a long wait would otherwise seem to precede it. */
+  /**
+   * Returns for how long no point has been added. The count starts again when the wall clocks jump, because a jump
+   * during a long wait would otherwise seem to precede it.
+   */
   #timeWithoutNewPoint({ histories }: PointIndex, unixMs: number): number {
     const { clock, history } = this.#deps;
     const id = histories.get(history.record.id)?.last.id;

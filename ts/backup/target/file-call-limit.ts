@@ -8,7 +8,10 @@ interface DirectoryCalls {
   readonly waiting: (() => void)[];
 }
 
-/** Has only the directories with calls in progress. It belongs to the process, like the thread pool that it protects, because a hung call outlives the target that made it. */
+/**
+ * Has only the directories with calls in progress. It belongs to the process, like the thread pool that it protects,
+ * because a hung call outlives the target that made it.
+ */
 const callsByDirectory = new Map<string, DirectoryCalls>();
 
 /**

@@ -13,8 +13,8 @@ export interface ListedBackup extends BackupObject {
 }
 
 /**
- * The files of one restore point. A periodic full backup is of a point that also has an incremental backup, so a restore
- * can pass it, and use the chain before it.
+ * The files of one restore point. A periodic full backup is of a point that also has an incremental backup, so a
+ * restore can pass it, and use the chain before it.
  */
 export interface ListedPoint extends Pick<BackupObject, 'clusterId' | 'historyId' | 'point'> {
   readonly full?: ListedBackup;
@@ -61,7 +61,10 @@ const DEFECTS_MAX = 100;
 /** A gap of this length may be a jump of the clock. Retention waits at most `waitMsMax` for a correction. */
 export const CLOCK_JUMP = { msMin: 3_600_000, waitMsMax: 86_400_000 };
 
-/** Links the points of a listing into chains. Chains branch if the response to an upload is lost, or if a deposed leader completes one. */
+/**
+ * Links the points of a listing into chains. Chains branch if the response to an upload is lost, or if a deposed leader
+ * completes one.
+ */
 export class PointIndex {
   /** The chains of all histories, ordered by the sequence numbers of their full backups. */
   readonly chains: ChainSummary[] = [];

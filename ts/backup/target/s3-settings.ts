@@ -47,7 +47,9 @@ export async function clientSettings(
   };
 }
 
-/** Sends each request directly or through a proxy. The providers of instance and container credentials do not use it. */
+/**
+ * Sends each request directly or through a proxy. The providers of instance and container credentials do not use it.
+ */
 class RoutingHandler implements Handler {
   readonly #caPath: string | undefined;
   /** By scheme and proxy. */
