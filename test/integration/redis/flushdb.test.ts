@@ -18,3 +18,10 @@ test('FLUSHDB holds back other connections for one bounded deletion at a time, a
   await assert.rejects(flush, { code: 'ERAFT_OUTCOME_UNKNOWN' });
   assert.deepEqual(limits, Array(3).fill(LIMITS.deleteRangeKeysMax));
 });
+
+test('FLUSHDB with an empty argument is an error, and deletes nothing', async () => {
+  const { flushdb } = keyspaceCommands({ siblings: new Siblings() } as never);
+  const session = { database: 0, paced: () => assert.fail('a deletion has started') };
+  const flush = async () => await flushdb.run?.(session as never, [Buffer.from('flushdb'), Buffer.alloc(0)]);
+  await assert.rejects(flush, { code: 'ERR' });
+});

@@ -149,7 +149,8 @@ async function dbSize(session: Session): Promise<Reply> {
 }
 
 async function flush(session: Session, args: Args, ranges: RangeOptions<string>[]): Promise<Reply> {
-  if (args.length > 2 || !['', 'sync', 'async'].includes(lowerCaseArg(args[1]))) throwRedisError(SYNTAX_ERROR);
+  const mode = args.length === 1 ? 'sync' : lowerCaseArg(args[1]);
+  if (args.length > 2 || (mode !== 'sync' && mode !== 'async')) throwRedisError(SYNTAX_ERROR);
   // The later writes of the user's other connections wait for a deleteRange. The limit lets them run between calls.
   const limit = LIMITS.deleteRangeKeysMax;
   const deleteBatch = async (): Promise<boolean> => {
