@@ -1,5 +1,5 @@
-// Reads the keys of Redis databases with SCAN. A position is a database and a SCAN cursor. It is valid only until Redis
-// restarts, because each process seeds its hash tables differently.
+// Reads the keys of Redis databases with SCAN. A position is `<scan id>.<database>.<SCAN cursor>.<write calls>`. It is
+// valid only until Redis restarts, because each process seeds its hash tables differently.
 
 import { isIP } from 'node:net';
 import { MiB } from '../../base/limits.js';
@@ -59,6 +59,7 @@ export class RedisSource implements ImportSource {
   #socketError: Error | undefined;
   /** The selected database. */
   #database = 0;
+  /** The counts at the last check. They start at infinity, so that the first check reports no write. */
   #writes: WriteCounts = { changes: Number.POSITIVE_INFINITY, save: '', calls: Number.POSITIVE_INFINITY };
   #writeCommands = new Set<string>();
   /** False once the server has refused HPTTL as unknown. */
@@ -213,6 +214,7 @@ export class RedisSource implements ImportSource {
     return findSizeProblem(this.#storedKey(key).length, valueBytes);
   }
 
+  /** Reads the selected database. An empty batch before each SCAN carries the position at which to resume. */
   async *#scan(scanId: string | undefined, firstCursor: string): AsyncGenerator<ImportBatch> {
     const { prefix } = this.#selection;
     const pattern = Buffer.from(`${prefix.toString('latin1').replace(/[\\*?[\]]/g, '\\$&')}*`, 'latin1');

@@ -150,6 +150,7 @@ function toEraftError({ code, message }: RedisError, outcome: Outcome): EraftErr
   return new EraftError(code === 'TRYAGAIN' ? 'ERAFT_OVERLOADED' : 'ERAFT_REDIS', message, { outcome });
 }
 
+/** Decodes one RESP2 reply. An error is returned, not thrown. Without `asBytes`, valid UTF-8 becomes a string. */
 export function decodeReply(reply: Buffer, asBytes: boolean): RedisReply {
   let offset = 0;
   const next = (): RedisReply => {

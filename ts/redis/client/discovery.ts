@@ -12,6 +12,7 @@ const EXECUTIONS_MAX = 256;
 /** The limits on the number and the encoded size of the declarations, which must fit into one write batch. */
 const KEYS_MAX = 12_000;
 const BYTES_MAX = 768 * KiB;
+/** An entry of a report is `| was missing u8 | key length u16 | hint length u32 | key | page hint |`. */
 const ENTRY_HEADER_BYTES = 7;
 
 interface DiscoveredKey {

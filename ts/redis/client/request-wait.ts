@@ -56,6 +56,7 @@ export class RequestWait implements RequestObserver {
     write.queueTimeoutMs = this.#queueTimeoutMs;
   }
 
+  /** Ends the current wait, if any. The next wait or write continues with its deadline. */
   end(): void {
     if (this.#call === undefined) return;
     this.#call.extendDeadline();

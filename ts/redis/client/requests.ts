@@ -1,5 +1,5 @@
-// Sends Redis commands through the Raft log, to the state machine's interpreter (native/core/src/store/redis/execution.rs).
-// The Redis listener and the `redis` method of a client both use this.
+// Sends Redis commands through the Raft log, to the state machine's interpreter
+// (native/core/src/store/redis/execution.rs). The Redis listener and the `redis` method of a client both use this.
 //
 // A request declares its keys in advance, because they determine which shards take part. A script may also use
 // undeclared keys. If some are in another shard, the request changes nothing, reports them, and is retried with
@@ -82,6 +82,7 @@ export class RedisRequests {
 
   readonly #onDiscovery: OnDiscovery = (submission, discovery) => {
     if (discovery.executions === 1) this.#validateKeyCount(submission.request);
+    // Plain commands run no script. They may have omitted their keys on purpose (sequence.ts).
     this.hasSeenUndeclaredKeys ||= submission.request.plainCommands === undefined;
     const hasQueue = this.#retriesByScript.size > 0 && this.#retriesByScript.has(scriptIdOf(submission.request));
     return hasQueue || discovery.executions >= RETRY_ALONE_AFTER_EXECUTIONS

@@ -64,7 +64,7 @@ export class RedisResult {
     const list = this.#outcome.type === 'redisReplies' ? this.#outcome.replies : '';
     const replies: string[] = [];
     for (let offset = 0; offset < list.length; ) {
-      // The length is a u32, whose last byte is always zero.
+      // The length is a u32, whose highest byte is zero because no reply reaches 16 MiB.
       const length = list.charCodeAt(offset) | (list.charCodeAt(offset + 1) << 8) | (list.charCodeAt(offset + 2) << 16);
       offset += 4 + length;
       replies.push(list.slice(offset - length, offset));
@@ -80,6 +80,7 @@ export const POSTPONED = new RedisResult(/* revision */ 0, NOT_EXECUTED);
 
 export const RESULT_DECODER: ResultDecoder = {
   decode(_call, result, revision) {
+    // Only the outcomes of Redis requests have a cost.
     if ('cost' in result) return new RedisResult(revision, result);
     if (rejectionOf(result) === 'retryLater') return new RedisResult(revision, NOT_EXECUTED);
     throw errorOf(result, 'the command');

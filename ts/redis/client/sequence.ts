@@ -57,6 +57,7 @@ export interface SequencedRequest {
 }
 
 export class RequestSequence implements CallLocation {
+  /** See `CallLocation`. A request waits here only for other requests, and never because of an error. */
   readonly lastError = undefined;
   /** True while the requests must keep their order across shards too. */
   isStrict = false;

@@ -11,6 +11,7 @@ const LEAD_US_MAX = 1_000_000;
 export class ArrivalClock {
   readonly #lastUs: SharedNumber;
 
+  /** @param lastUs - The last reading, which all listener threads share. */
   constructor(lastUs: SharedNumber) {
     this.#lastUs = lastUs;
   }

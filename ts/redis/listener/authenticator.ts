@@ -51,7 +51,10 @@ export class Authenticator {
     return caller;
   }
 
-  /** At the limit, closes the oldest connection, so that an attacker's idle connections cannot lock out new clients. */
+  /**
+   * Applies the limits to a connection that has not authenticated. If there are too many, closes the oldest, so that an
+   * attacker's idle connections cannot lock out new clients.
+   */
   restrict(connection: Connection): void {
     if (this.#unauthenticated.has(connection)) return;
     if (this.#unauthenticated.size >= this.#unauthenticatedMax) this.#unauthenticated.keys().next().value?.destroy();

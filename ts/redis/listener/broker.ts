@@ -106,10 +106,12 @@ export class Broker {
     return sum(byThread.map(({ count }) => count));
   }
 
+  /** Counts on this thread. `publisher` is the name of a restricted user, or undefined for an administrator. */
   async #findReceivers(channel: string, publisher: string | undefined): Promise<Receivers> {
     const found = { count: this.#counts.channel.get(channel) ?? 0, work: 0 };
     for (const subscriptions of [...this.#byUser.values()]) {
       let work = KEY_WORK * (subscriptions.byName.channel.get(channel)?.size ?? 0);
+      // Each `yield` lets the time slicer continue in a later turn.
       const match = function* (): Generator<void> {
         yield;
         for (const [pattern, { size }] of subscriptions.candidatePatterns(channel)) {

@@ -54,6 +54,7 @@ export class MemoryAccount {
   bytes = 0;
   /** The excess that is counted in the pool of reservations, and for whom. */
   charge: { readonly bytes: number; readonly holder: Holder | undefined } | undefined;
+  /** How much longer the connection may wait for its client while others wait for memory. */
   creditMs = 0;
   evictionReason = 'the memory for Redis clients, a share of memoryBytes, is used up, and this client uses the most';
   isClosed = false;
@@ -95,8 +96,8 @@ export class ClientMemory {
   }
 
   /**
-   * Returns true if replies without a reservation have used up the rest of the pool, and the connection's user has a
-   * part in that. A write whose reply may be large must then reserve memory first.
+   * Returns true if replies without a reservation have used up the rest of the pool, and the connection's user has at
+   * least a sixteenth of it. A write whose reply may be large must then reserve memory first.
    */
   isFullFor({ owner }: MemoryAccount): boolean {
     const { capacity } = this.pool;

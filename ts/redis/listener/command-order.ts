@@ -123,7 +123,8 @@ export class CommandOrder {
   }
 
   /**
-   * Returns whether similar commands get the next one's class. Not so for reads that join writes, which are limited.
+   * Returns whether the next command's class also holds for those of `RequestQueue.countSimilar`. It does not for a
+   * read that joins writes, because each such read is checked by itself.
    */
   holdsForSimilar(ordering: OrderingClass | undefined): boolean {
     return ordering === this.#queue.command()?.ordering;
@@ -149,6 +150,7 @@ export class CommandOrder {
       this.#hasUnboundedWrite ||=
         this.#queue.memoryBytes(/* count */ 1) > SMALL_BYTES_MAX || GROWING_WRITES.has(name) || name.endsWith('store');
     if (ordering === 'write' && !this.#session.transaction.isReadOnly) return;
+    // The command is no write itself, so it joins the writes.
     invariant(this.#putCount === 0, 'no command joins a write that is outside the sequence');
     started.joinedCount++;
     this.#joinedCount++;

@@ -254,9 +254,10 @@ async function clientUnblock(node: NodeQueries, { caller }: Session, args: Args)
 
 type NodeQueries = ReturnType<typeof defineQueries>;
 
-/** Each query has one result for each listener thread of the node. */
+/** Each query runs on all listener threads of the node, and returns the list of their results. */
 function defineQueries(context: RedisContext, sessions: () => Session[]) {
   const { siblings, stats } = context;
+  // One thread counts the keys for the whole node.
   const keyCounter = siblings.thread === 0 ? new KeyCounter(context) : undefined;
   return {
     stats: siblings.query('stats', () => ({ ...stats, blocked: sessions().filter(({ unblock }) => unblock).length })),

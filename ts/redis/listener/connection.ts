@@ -31,6 +31,7 @@ import { put, WriteRun } from './write-run.js';
 const PIPELINE_COMMANDS_MAX = 1_024;
 /** The limit on the memory of queued and running commands together, and separately on their size in the Raft log. */
 const PIPELINE_BYTES_MAX = 4 * MiB;
+/** More unparsed input than this does not wait for the end of the turn (see `#onData`). */
 const DEFERRED_INPUT_BYTES_MAX = 8 * KiB;
 /** A run pauses above this many unflushed bytes, unless its client may be unable to read before it has sent more. */
 const RUN_PAUSE_BYTES = 64 * KiB;
@@ -48,6 +49,7 @@ const CLOSE_TIMEOUT_MS = COMMAND_TIMEOUT_MS + 2_000;
  * reply.
  */
 const LINGER_MS = 1_000;
+/** How long the input of a blocked client may stay unread (see `#pauseInput`). */
 const BLOCKED_PAUSE_MS_MAX = 1_000;
 
 interface RedisConnectionDeps extends RedisContext {
@@ -522,6 +524,7 @@ export class RedisConnection implements SessionConnection {
     return running;
   }
 
+  /** Counts the first `count` queued commands as a part of `running`, and returns it. */
   #includeNext(running: RunningCommand, count = 1): RunningCommand {
     running.memoryBytes += this.#queued.memoryBytes(count);
     this.#order.includeNext(running);
@@ -575,6 +578,7 @@ export class RedisConnection implements SessionConnection {
     };
   }
 
+  /** Implements `RunOutput.whenReady`. Each `#pump` checks the conditions again, through `#resumeRun`. */
   #whenReady(stallMs: number | undefined): Promise<boolean> {
     const { clock, timeSlicer } = this.#deps;
     const fairShare = this.session.caller?.fairShare;
@@ -675,6 +679,7 @@ export class RedisConnection implements SessionConnection {
     if (wasPaused || this.#state !== 'open') this.#schedulePump();
   }
 
+  /** Returns undefined if the error has no reply, and logs why the connection must close. */
   #errorToReply(error: unknown): Reply | undefined {
     const { logger, stats } = this.#deps;
     const reply = errorReply(error);

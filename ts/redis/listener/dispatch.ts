@@ -22,7 +22,7 @@ import type { RequestQueue } from './request-queue.js';
 import { type Args, type RawRequest, REQUEST_ARGS_MAX, REQUEST_BYTES_MAX, sliceArgs } from './request-reader.js';
 import type { Session } from './session.js';
 
-/** The listener does far more work for a key or a channel than for an element, which it only copies. */
+/** The most keys or channels in one command. Each costs the listener far more than an element, which it only copies. */
 const NAMES_MAX = 65_536;
 /** Longer than the name of any command. */
 const NAME_BYTES_MAX = 32;
@@ -60,7 +60,7 @@ export class Dispatcher {
         this.#commandsByHash.set(hashOfName(Buffer.from(name), 0, name.length), command);
   }
 
-  /** A client may not send a table name such as `client|id` directly. */
+  /** Returns undefined for an unknown command. A client may not send a table name such as `client|id` directly. */
   lookUp({ bytes, start, wordCount, nameOffset, nameLength }: Readonly<RawRequest>): RedisCommand | undefined {
     if (nameLength > NAME_BYTES_MAX) return undefined;
     const nameStart = start + nameOffset;
@@ -95,6 +95,7 @@ export class Dispatcher {
     }
   }
 
+  /** Explains why a request has no command. One without words was skipped because of its size. */
   #rejectionOf(args: Args): string {
     return args.length === 0
       ? TOO_LARGE
@@ -147,6 +148,7 @@ function addToTransaction(session: Session, { replicated, run, isReadOnly }: Red
   return session.transaction.add({ isLocal: replicated === undefined, isReadOnly, prepare }, args);
 }
 
+/** Implements `Dispatcher.admit`. It also charges the quota, and tells an open transaction about a SELECT. */
 function validateCommand(session: Session, command: RedisCommand, queue: RequestQueue): void {
   const { name } = command;
   const wordCount = queue.wordCount();

@@ -24,6 +24,7 @@ export function literalPrefix(pattern: string): string {
   return pattern.slice(0, pattern.search(/[*?[\\]|$/));
 }
 
+/** Returns the length of the pattern from its first special character on. */
 export const wildcardBytes = (pattern: string): number => pattern.length - literalPrefix(pattern).length;
 
 /** Returns an upper bound of the steps that `matchesGlob` takes, each of which counts as one unit of a user's work. */

@@ -20,6 +20,7 @@ export class InputMemory {
   readonly #resume: () => void;
   /** What the reader may use for its current request. */
   #reservedBytes = 0;
+  /** What has been passed to `ClientMemory.add` and to `ClientMemory.addLongLived`, respectively. */
   #countedBytes = 0;
   #longLivedBytes = 0;
   #isBlocked = false;
@@ -50,6 +51,7 @@ export class InputMemory {
     this.update();
   }
 
+  /** Brings the account up to date with the memory of the reader and the requests. */
   update(): void {
     const bytes = this.requestBytes + this.#readerBytes();
     const longLivedBytes = this.#isBlocked ? Math.max(0, bytes - ALLOWANCE_BYTES) : 0;

@@ -1,7 +1,7 @@
 // The handlers of those commands on keys for which the listener does more than their row of the table says. Reads of
 // strings can span shards, DEL may be divided, and MOVE and COPY can name a key in another database.
 //
-// Each `run` converts its keys to stored keys (see databases.ts), so what it sends to the log needs no SELECT.
+// Each `run` converts its keys to stored keys (../proto/databases.ts), so what it sends to the log needs no SELECT.
 import { EraftError } from '../../base/errors.js';
 import { keyPermission } from '../../kv/auth/access-control.js';
 import { storedKey, storedKeys } from '../proto/databases.js';

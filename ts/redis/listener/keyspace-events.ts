@@ -47,7 +47,7 @@ export class KeyspaceEvents {
   readonly #context: KeyspaceEventsDeps;
   readonly #setOnSiblings: (flags: string, ticket: number) => void;
   #flags = `${EVENT_CLASSES}KE`;
-  /** That of the latest CONFIG SET, which wins over concurrent ones on other threads. */
+  /** The number that the latest CONFIG SET drew from a shared counter. The highest wins, so all threads agree. */
   #ticket: number | undefined;
 
   constructor(context: KeyspaceEventsDeps) {

@@ -15,7 +15,7 @@ import { RedisError } from '../client/result.js';
 
 /** How long a command waits for its shard. A node that reaches no quorum at all closes its connections sooner. */
 export const COMMAND_TIMEOUT_MS = 20_000;
-/** The node needs about another second to notice that the quorum is gone. */
+/** Counts from when the node notices that the quorum is gone, which takes about another second. */
 const ISOLATED_AFTER_MS = 11_000;
 const CHECK_INTERVAL_MS = 500;
 

@@ -18,7 +18,7 @@ import type { SubscriptionKind } from './user-subscriptions.js';
 const KEYSPACE_CHANNEL = /^__keyspace@(\d|1[0-5])__:(.*)$/s;
 /** The longest channel that can receive a message: the keyspace channel of a key of maximum size. */
 const CHANNEL_BYTES_MAX = '__keyspace@0__:'.length + LIMITS.keyBytesMax;
-/** The names of one command are added or removed in one step. */
+/** The most channels or patterns in one command, which adds or removes them without yielding to the event loop. */
 const NAMES_MAX = 32_768;
 
 function namesOf(args: readonly Buffer[]): string[] {

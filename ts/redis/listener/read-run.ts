@@ -139,6 +139,7 @@ export class ReadRun implements CommandRun {
     else output.finish(this.#text);
   }
 
+  /** Sends the collected replies, and returns `output`. */
   #flush(output: RunOutput): RunOutput {
     output.send(this.#text);
     this.#text = '';
@@ -240,6 +241,7 @@ export class ReadRun implements CommandRun {
     );
   }
 
+  /** Accepts the replies if there is memory for them, and continues as the first unanswered command requires. */
   #onReplies(replies: RedisReplies, { costMax }: ShardRequest, output: RunOutput): Step {
     const { connection, caller } = this.#session;
     if (!connection.replyMemory.tryUse(replies.text.length)) {
@@ -272,6 +274,7 @@ export class ReadRun implements CommandRun {
     if (this.#replicated.length > 0) this.#replicated.splice(0, count);
   }
 
+  /** Leaves the commands queued if another step may succeed. Otherwise answers them with the error. */
   async #onError(cause: unknown, { shard, commandCount }: ShardRequest, output: RunOutput): Promise<void> {
     if (commandCount > 1 && cause instanceof EraftError && cause.code === 'ERAFT_DATA_DAMAGED') {
       this.#commandsMax = 1;

@@ -7,7 +7,7 @@ export interface ReplicatedCommand {
   readonly args: Args;
   /** The database to which the keys in `args` belong. Default: 0. */
   readonly database?: number;
-  /** The stored keys (see databases.ts). */
+  /** The stored keys (../proto/databases.ts). */
   readonly keys: Args;
   /** The key prefixes that a script may access. Scripts can use keys that they do not declare. */
   readonly aclScope?: AclScope | undefined;

@@ -18,6 +18,7 @@ export class ReplyMemory {
   #usedBytes = 0;
   /** What is added to the account: at least `#usedBytes`, unless that is small. */
   #heldBytes = 0;
+  /** What `waitForRoom` reserves after `tryUse` has returned false. */
   #wantedBytes = 0;
   #hasWaited = false;
   #endPartWait: (() => void) | undefined;
@@ -76,7 +77,10 @@ export class ReplyMemory {
     if (isGranted) this.#memory.add(this.#account, -bytes);
   }
 
-  /** A stream must not keep waiting then, because the connections that hold the memory may be waiting for its slot. */
+  /**
+   * Ends `waitToAddPart` once the client has read its earlier replies. A streamed reply must not keep waiting then,
+   * because the connections that hold the memory may be waiting for its slot (stream-slots.ts).
+   */
   onBacklogRead(): void {
     this.#endPartWait?.();
   }

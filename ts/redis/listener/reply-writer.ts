@@ -36,6 +36,7 @@ export class ReplyWriter {
 
   write(output: SocketOutput): void {
     const outputs = this.#outputs;
+    // Short replies are merged, but not into the first output, which may be partly written.
     const last = outputs.length > 1 ? outputs.at(-1) : undefined;
     if (typeof last === 'string' && typeof output === 'string' && last.length < PIECE_BYTES)
       outputs[outputs.length - 1] = last + output;

@@ -24,6 +24,7 @@ import {
 /** The columns of a row. See `RawRequest`. */
 const [START, END, WORD_COUNT, WORD_BYTES, KEY_OFFSET, KEY_LENGTH, ROW_LENGTH] = [0, 1, 2, 3, 4, 5, 6];
 const EMPTY = Buffer.alloc(0);
+/** The name of MSET as an item of a list: its u32 length, and its bytes. */
 const MSET_ITEM = Buffer.from('\x04\0\0\0mset');
 /** A request that was skipped because of its size. No other request is without words. */
 export const TOO_LARGE = emptyRequest();
@@ -44,6 +45,7 @@ export class RequestQueue {
   #commands: (RedisCommand | undefined)[] = [];
   #buffers: Buffer[] = [];
   #rows: number[] = [];
+  /** Caches the result of `args` for the first request. */
   #firstArgs: Args | undefined;
 
   push(command: RedisCommand | undefined, request: Readonly<RawRequest>): void {

@@ -43,6 +43,7 @@ const LINE_BYTES_MAX = 64 * KiB;
  * be interrupted, so this keeps each step of such a client short.
  */
 const PRE_AUTH_REQUEST_BYTES_MAX = 4 * KiB;
+/** No memory is reserved for an incomplete request until more than this has arrived. */
 const SMALL_REQUEST_BYTES = 16 * KiB;
 /** Limits the digits of a length, which leading zeros could otherwise extend forever. */
 const DIGITS_MAX = 11;

@@ -22,6 +22,7 @@ const CACHE_BYTES_MAX = 16 * MiB;
  * @param isLoad - True for SCRIPT LOAD, which must also restore the script on a thread that has evicted it.
  */
 function cacheScript(scripts: MirroredCache, { caller }: Session, source: Buffer, isLoad = false): Buffer {
+  // The state machine rejects such a script, so it is not cached.
   if (source.length > SCRIPT_BYTES_MAX) return source;
   const sha1 = createHash('sha1').update(source).digest('hex');
   if (isLoad || scripts.get(sha1) === undefined) scripts.add(sha1, source, caller?.name);

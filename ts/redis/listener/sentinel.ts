@@ -82,6 +82,7 @@ export class Sentinel {
     if (master === undefined) return;
     for (const [name, previous] of this.#reportedMasters) {
       this.#reportedMasters.set(name, master);
+      // If this node has not reported a master yet, any lost node may have been the one that clients use.
       if (!lost.some((id) => previous === undefined || id === previous.nodeId)) continue;
       const { host, port } = previous ?? master;
       // This event makes ioredis reconnect, so it is sent only for a change.

@@ -17,6 +17,7 @@ import {
 } from '../proto/reads.js';
 
 const DESCRIPTION = 'the read';
+/** Each part of a streamed reply is the single entry of one page of a scan. */
 const PART_SCAN = { linearizable: true, minRevision: 0, reverse: false, keysOnly: false, limit: 1, pageBytes: 0 };
 
 export class ShardReads {

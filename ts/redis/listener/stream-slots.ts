@@ -24,6 +24,7 @@ export class StreamSlots {
         this.#waiting.delete(tryTake);
         resolve(() => undefined);
       };
+      // The pause reports that the connection has closed. It lasts until the slot is freed.
       const resume = connection.pause(giveUp);
       const tryTake = (): void => {
         if (!this.#pool.tryTake(1, holder)) return;

@@ -3,7 +3,7 @@ import type { FairShare } from '../../kv/auth/quota.js';
 
 const SLICE_MS = 4;
 
-/** A restricted user. Work for a user's command on another thread knows only the name. */
+/** A restricted user: its fair share, or its name if the work is for a command on another thread. */
 type User = FairShare | string;
 
 /**

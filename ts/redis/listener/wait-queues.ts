@@ -1,8 +1,9 @@
 // The clients of this thread that wait for a key in a blocking command. Each such key has a watch on its shard's change
 // log. A change *signals* waiters, which then repeat their command (blocked-client.ts).
 //
-// A queue may have parts on several listener threads. Each thread announces the ticket of its first waiter, and defers
-// its signal while another thread has a lower one. So the client that has waited longest on the node is served first.
+// A queue may have parts on several listener threads. Each waiter draws a *ticket* from a counter that they share. Each
+// thread announces the ticket of its first waiter, and defers its signal while another thread has a lower one. So the
+// client that has waited longest on the node is served first.
 //
 // SAFETY: no wake-up is lost.
 // Claim:   if a key can serve a waiter, that waiter or one ahead of it in its queue is eventually signalled.

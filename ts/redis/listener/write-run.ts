@@ -40,7 +40,7 @@ export class WriteRun implements CommandRun, PlainCommands {
   /** The shard of the first command, once it has been looked up. */
   #group: number | undefined;
   #valueReplies = 0;
-  /** Such a run becomes one MSET. An entry with few commands is executed inline, and not on the apply thread. */
+  /** A run of only puts becomes one MSET, because an entry with few commands need not wait for the apply thread. */
   #hasOnlyPuts = true;
 
   constructor(session: Session) {
@@ -109,6 +109,7 @@ export class WriteRun implements CommandRun, PlainCommands {
       );
   }
 
+  /** Gives every command the same reply. */
   #finishAll(reply: Reply, output: RunOutput): void {
     if (reply[0] === '-') output.countErrors(this.requests.length);
     output.finish(reply.repeat(this.requests.length));
@@ -133,6 +134,7 @@ export function isPut(queue: RequestQueue): boolean {
   return isSet && queue.isPlain() && queue.wordBytes() <= LIMITS.valueBytesMax;
 }
 
+/** Executes the first queued command, for which `isPut` must hold. */
 export function put({ store, database }: Session, queue: RequestQueue): Promise<Reply> {
   const args = queue.args();
   return store.put(storedKey(database, argAt(args, 1)), argAt(args, 2)).then(() => OK);

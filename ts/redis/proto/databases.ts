@@ -5,7 +5,7 @@ import { fromLatin1 } from '../../base/bytes.js';
 export const DATABASE_COUNT = 16;
 /** Database 0 does not list or flush the keys with this prefix. */
 export const RESERVED_PREFIX = '__redis_db:';
-/** The first key after all keys with `RESERVED_PREFIX`. */
+/** The first key after all keys with `RESERVED_PREFIX`: `;` is the byte after `:`. */
 const RESERVED_END = '__redis_db;';
 
 export const databasePrefix = (database: number): string => (database === 0 ? '' : `${RESERVED_PREFIX}${database}:`);
@@ -19,7 +19,7 @@ export function storedKeys(database: number, keys: readonly Buffer[]): readonly 
   return database === 0 ? keys : keys.map((key) => storedKey(database, key));
 }
 
-/** The inverse of `storedKey`. */
+/** The inverse of `storedKey`, for keys in Latin-1 strings with one character per byte. */
 export function splitStoredKey(stored: string): [database: number, key: string] {
   if (stored.startsWith(RESERVED_PREFIX))
     for (let database = 1; database < DATABASE_COUNT; database++) {
@@ -32,5 +32,6 @@ export function splitStoredKey(stored: string): [database: number, key: string] 
 /** Returns the ranges that hold the stored keys of a database, in key order. */
 export function databaseRanges(database: number): { readonly gte?: string; readonly lt?: string }[] {
   if (database === 0) return [{ lt: RESERVED_PREFIX }, { gte: RESERVED_END }];
+  // The end is the prefix with its final `:` replaced by the next byte, `;`.
   return [{ gte: databasePrefix(database), lt: `${RESERVED_PREFIX}${database};` }];
 }

@@ -10,7 +10,9 @@ export const textOf = (word: Uint8Array | undefined): string =>
 /** Most commands have this one key. */
 export const firstArgument: KeySelector = (args) => (args[1] === undefined ? [] : [args[1]]);
 
+/** The keys are `args.slice(start, end)`. */
 export function between(start: number, end?: number): KeySelector {
+  // The listener recognizes single-key commands by comparing with `firstArgument` (../listener/command-table.ts).
   return start === 1 && end === 2 ? firstArgument : (args) => args.slice(start, end);
 }
 
@@ -23,6 +25,7 @@ export function both(a: KeySelector, b: KeySelector): KeySelector {
   return (args) => [...a(args), ...b(args)];
 }
 
+/** The keys alternate with their values, as in MSET. */
 export const ofPairs: KeySelector = (args) => args.filter((_, i) => i % 2 === 1);
 
 /** The positions of the arguments of XREAD and XREADGROUP. */
@@ -44,8 +47,10 @@ export function streamReadLayout(args: readonly Uint8Array[]): StreamReadLayout 
     if (option === 'streams') break;
     if (option === 'block') timeoutIndex = index;
     if (option === 'group') groupIndex = index;
+    // Skip the option's values. NOACK has none, and GROUP has two.
     if (option !== 'noack') index += option === 'group' ? 2 : 1;
   }
+  // The first half of the remaining words are the keys, and the second half are their IDs.
   return { timeoutIndex, groupIndex, keysIndex: index, idsIndex: index + (Math.max(0, args.length - index) >> 1) };
 }
 

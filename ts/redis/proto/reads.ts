@@ -160,6 +160,7 @@ function encodedBytes({ commands, scope }: RedisReads): number {
   return REDIS_READ_HEADER.bytes + (scope?.length ?? 0) + commands.respBytes;
 }
 
+/** Writes the field `redis`. The comment on `ReadBatch` in proto/command.fbs shows its layout. */
 function writeReads(out: Uint8Array, start: number, reads: RedisReads, firstItem: number, logTime: number): void {
   const { scope, resp3, hasUndeclaredKeys } = reads;
   putU64(out, start, Math.floor(logTime));
@@ -189,6 +190,7 @@ export function encodeCommand(words: Words): Buffer {
   return out;
 }
 
+/** Returns the size of a line such as `$5`, with its CRLF. */
 function lengthLineBytes(length: number): number {
   let bytes = 4;
   for (let limit = 10; limit <= length; limit *= 10) bytes++;

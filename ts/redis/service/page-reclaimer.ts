@@ -12,12 +12,13 @@ const SWEEP_DELAY_MS = 2_000;
 const PRODUCTIVE_BYTES_MIN = 64 * KiB;
 const PAUSE_FACTOR = 50;
 const PAUSE_MS_MAX = 2_000;
-/** A search's response starts with two u32: the bytes that it has found, and the length of the next cursor. */
+/** A search's response is `| bytes found u32 | cursor length u32 | next cursor | batch that deletes the pages |`. */
 const RESPONSE_HEADER_BYTES = 8;
 
 /** One pass over the pages of a shard. */
 interface Sweep {
   readonly replica: ReplicaHandle;
+  /** Where the next search continues. It is empty at the start and at the end of the sweep. */
   cursor: Uint8Array;
   dueAt: number;
 }
