@@ -70,6 +70,7 @@ export class DirectReads {
     this.#slots = slots;
   }
 
+  /** Opens this thread's handle on the storage engine that `token` identifies. */
   attach(token: number): void {
     try {
       this.use(attachStorage(token, /* onProgress */ () => undefined));
@@ -78,6 +79,7 @@ export class DirectReads {
     }
   }
 
+  /** Like `attach`, for a handle that is already open. */
   use(storage: Storage): void {
     const { stateMachine } = storage;
     const entries = new EntryLookup(stateMachine, {
@@ -115,7 +117,7 @@ export class DirectReads {
       if (value !== null) this.countRead(/* keyCount */ 1, /* isLeased */ false);
       return value;
     } catch {
-      return null;
+      return null; // After a miss, the caller sends a request, which reports the error.
     }
   }
 

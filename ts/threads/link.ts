@@ -66,6 +66,7 @@ export class ThreadLink<Remote extends Methods<Remote>> {
   readonly #outbound: Int32Array;
   readonly #inbound: Int32Array;
   readonly #calls = new Map<number, { resolve(value: unknown): void; reject(error: unknown): void }>();
+  /** The calls of `notifyLatest` that wait while the link is congested. */
   readonly #deferredByTopic = new Map<string, Message>();
   #lastCallId = 0;
   #droppedLines = 0;
