@@ -122,6 +122,7 @@ export class LevelIterator extends AbstractIterator<object, Uint8Array, Uint8Arr
 
   protected async _close(): Promise<void> {
     this.#snapshotAbort.abort();
+    // An iterator that has not started would never settle the promises below.
     this.start();
     await Promise.allSettled([this.#firstFetch]);
     await Promise.allSettled([this.#snapshot.then((snapshot) => snapshot.close())]);
@@ -164,6 +165,7 @@ export class LevelIterator extends AbstractIterator<object, Uint8Array, Uint8Arr
     if (this.#remaining === undefined) return;
     const limit = Math.min(Math.max(minEntries, this.#nextPageEntries), PAGE_ENTRIES.max, this.limit - this.count);
     this.#nextPageEntries = 4 * limit;
+    // Take only the scan's first page. Without one, the range is exhausted.
     for await (const page of (await this.#snapshot).scan({ ...this.#remaining, limit }).pages())
       return this.#setPage(page);
     this.#remaining = undefined;

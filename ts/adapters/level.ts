@@ -80,7 +80,7 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
   /** The iterators that have no first page yet, oldest first. The oldest `STARTING_ITERATORS_MAX` have been started. */
   readonly #iteratorQueue = new Set<LevelIterator>();
   /** Resolves when all writes that wait for iterators have been submitted. Undefined if no write waits. */
-  #writeBarrier: Promise<unknown> | undefined;
+  #delayedWrites: Promise<unknown> | undefined;
 
   /**
    * @param source - An open `Store` or `Client`, or a function that opens one.
@@ -143,7 +143,8 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
 
   /** @internal */
   protected async _put(key: Uint8Array, value: Uint8Array): Promise<void> {
-    const [storedKey, storedValue] = [this.#prefixed(key), this.#retain(value)];
+    const storedKey = this.#prefixed(key);
+    const storedValue = this.#copyIfDelayed(value);
     await this.#write(
       (range) => contains(range, storedKey),
       () => this.#kv.put(storedKey, storedValue),
@@ -163,7 +164,7 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
   protected async _batch(operations: BatchOperation[]): Promise<void> {
     const eraftOperations = operations.map((op) =>
       op.type === 'put'
-        ? { put: this.#prefixed(op.key), value: this.#retain(op.value) }
+        ? { put: this.#prefixed(op.key), value: this.#copyIfDelayed(op.value) }
         : { delete: this.#prefixed(op.key) },
     );
     await this.#write(
@@ -214,24 +215,24 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
   #write(touches: (range: KeyRange) => boolean, submit: () => Promise<unknown>): Promise<unknown> {
     for (const [iterator, range] of this.#openingIterators) {
       if (!touches(range)) continue;
-      this.#extendWriteBarrier(() => iterator.whenSnapshotTaken);
-      // Later writes wait for the barrier, and thus for this iterator.
+      this.#appendToDelayedWrites(() => iterator.whenSnapshotTaken);
+      // Later writes wait for `#delayedWrites`, and thus for this iterator.
       this.#openingIterators.delete(iterator);
     }
-    if (this.#writeBarrier === undefined) return submit();
-    return this.#inFlight.track(new Promise((resolve) => this.#extendWriteBarrier(() => resolve(submit()))));
+    if (this.#delayedWrites === undefined) return submit();
+    return this.#inFlight.track(new Promise((resolve) => this.#appendToDelayedWrites(() => resolve(submit()))));
   }
 
-  #extendWriteBarrier(step: () => unknown): void {
-    const barrier = (this.#writeBarrier ?? Promise.resolve()).then(step).then(() => {
-      if (this.#writeBarrier === barrier) this.#writeBarrier = undefined;
+  #appendToDelayedWrites(step: () => unknown): void {
+    const chain = (this.#delayedWrites ?? Promise.resolve()).then(step).then(() => {
+      if (this.#delayedWrites === chain) this.#delayedWrites = undefined;
     });
-    this.#writeBarrier = barrier;
+    this.#delayedWrites = chain;
   }
 
   /** Copies a value if its write may have to wait, because the caller may reuse the buffer. */
-  #retain(value: Uint8Array): Uint8Array {
-    return this.#writeBarrier === undefined && this.#openingIterators.size === 0 ? value : copyBytes(value);
+  #copyIfDelayed(value: Uint8Array): Uint8Array {
+    return this.#delayedWrites === undefined && this.#openingIterators.size === 0 ? value : copyBytes(value);
   }
 
   #prefixed(key: Uint8Array): Uint8Array {

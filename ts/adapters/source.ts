@@ -44,9 +44,11 @@ export class LazyStore<KeyEncoding extends EncodingName, ValueEncoding extends E
     return opened;
   }
 
+  /** Closes the store only if the source is a function. A failure to open it was already reported by `open`. */
   async close(): Promise<void> {
     const owned = this.#owned;
-    [this.#opened, this.#owned] = [undefined, undefined];
+    this.#opened = undefined;
+    this.#owned = undefined;
     await owned?.then(
       (store) => store.close?.(),
       () => undefined,
