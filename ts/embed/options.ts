@@ -103,8 +103,7 @@ export interface NodeOptions {
   readonly memoryBytes?: number | undefined;
   /**
    * How long threads busy-poll before they sleep, in microseconds, up to 10,000. Trades idle CPU time for lower
-   * latency.
-   * Default: 0.
+   * latency. Default: 0.
    */
   readonly pollMicros?: number | undefined;
   /**

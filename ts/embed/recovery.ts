@@ -153,7 +153,7 @@ function createNewCluster({ token, identity }: Storage, dir: string, { conf }: S
 
 /**
  * Returns a configuration with this node as its only voter. The target number of voters is preserved, so nodes that
- * join later are promoted until it is reached.
+ * join later are promoted until it is reached. Continuous backup is the only setting that is not carried over.
  */
 function singleNodeConf(
   { members, nextId, voters, level, splitLimits, costBudgets, readLeaseMs }: GroupConf,

@@ -1,6 +1,6 @@
 // Implements `Store.serve`. ts/server and its dependencies are imported lazily, so programs that do not serve never
 // load them.
-import { systemClock, type Timer } from '../base/clock.js';
+import { systemClock } from '../base/clock.js';
 import { keepAlive } from '../base/keep-alive.js';
 import { assertKnownOptions, assertNotRenamed, assertOptionTypes, throwConfigError } from '../base/known-options.js';
 import type { Logger } from '../base/logger.js';
@@ -106,7 +106,6 @@ export class EmbeddedServer implements ServerHandle {
   #listening: { readonly server: Server; readonly node: KvNode } | undefined;
   /** Set only if the server has its own certificate instead of the node's. */
   #tls: TlsContext | undefined;
-  #retryTimer: Timer | undefined;
   #closing: Promise<void> | undefined;
 
   /** @throws TypeError or EraftError ERAFT_CONFIG if the options are invalid. */
@@ -138,12 +137,11 @@ export class EmbeddedServer implements ServerHandle {
    * Starts listening after this process has become the owner. Retries until it succeeds, because the previous owner may
    * not have released the port yet.
    */
-  takeOver(node: KvNode): void {
+  takeOver(node: KvNode, isRetry = false): void {
     if (this.isClosed) return;
     this.open(node).catch((error: unknown) => {
-      if (this.#retryTimer === undefined)
-        this.#defaults.logger.warn('cannot listen for clients yet; retrying', { error });
-      this.#retryTimer = systemClock({ keepAlive: false }).after(RETRY_MS, () => this.takeOver(node));
+      if (!isRetry) this.#defaults.logger.warn('cannot listen for clients yet; retrying', { error });
+      systemClock({ keepAlive: false }).after(RETRY_MS, () => this.takeOver(node, /* isRetry */ true));
     });
   }
 
@@ -220,8 +218,9 @@ function validateServeOptions(options: ServeOptions, defaults: ServeDefaults): v
     redisListen: 'string',
     redisAdvertise: 'string',
     insecure: 'boolean',
+    redisMasterName: 'string',
+    server: 'string',
   });
-  assertOptionTypes(options, { redisMasterName: 'string', server: 'string' });
   const { listen, advertise = defaults.advertise, server = 'auto' } = options;
   if (!['auto', 'uws', 'ws'].includes(server)) throwConfigError(`server must be 'auto', 'uws' or 'ws', not ${server}`);
   if (options.tls !== undefined) validateTlsOptions('serve', options.tls, /* hasPeers */ false);

@@ -58,8 +58,11 @@ export function findSurvivingShards(storage: Storage): SurvivingData {
   const removedShards = localShards.filter(({ id, log }) => id !== META_GROUP && replicaOnNode(log.conf, nodeId) === 0);
   const divergedShards = localShards.filter(({ log }) => isDiverged(log.conf, replicaOnNode(log.conf, nodeId)));
   const shards = localShards.map(({ id, keyRange: { first, end }, log: { lastTerm, lastIndex } }) => ({
-    ...{ id, start: toJsonBytes(first), end: end.length === 0 ? null : toJsonBytes(end) },
-    ...{ lastTerm, lastIndex },
+    id,
+    start: toJsonBytes(first),
+    end: end.length === 0 ? null : toJsonBytes(end),
+    lastTerm,
+    lastIndex,
   }));
   return {
     shards,
@@ -95,6 +98,7 @@ function findGaps(localShards: readonly StoredShard[]): KeyRange[] {
   const gaps: KeyRange[] = [];
   let rest = ALL_KEYS;
   for (const { keyRange } of localShards) {
+    // In reverse order, the part of `rest` after the shard is the part below its first key.
     gaps.push(rangeAfterShard(rest, keyRange, /* reverse */ true));
     rest = intersect(rest, rangeAfterShard(rest, keyRange, /* reverse */ false));
     if (rest === EMPTY_RANGE) break;

@@ -15,7 +15,7 @@ export const NODE_LIMIT_OPTIONS = [
   'replaceAfterMs',
   'checkIntervalMs',
 ] as const;
-export const SERVER_LIMIT_OPTIONS = ['connectionsMax', 'idempotencyBytesMax'] as const;
+const SERVER_LIMIT_OPTIONS = ['connectionsMax', 'idempotencyBytesMax'] as const;
 const LIMIT_OPTIONS = [...NODE_LIMIT_OPTIONS, ...SERVER_LIMIT_OPTIONS];
 type LimitOption = (typeof LIMIT_OPTIONS)[number];
 
@@ -66,7 +66,7 @@ export function resolveLimits(
   return { ...limits, segmentBytes };
 }
 
-/** A small log has small segments. */
+/** Returns an eighth of the log in whole 4 KiB blocks, but from the minimum to the default size of a segment. */
 function segmentBytesFor(maxLogBytes: number): number {
   const eighth = Math.floor(maxLogBytes / 8 / (4 * KiB)) * 4 * KiB;
   return Math.min(Math.max(eighth, SEGMENT_BYTES_MIN), STORAGE_DEFAULTS.segmentBytes);

@@ -27,7 +27,6 @@ const CONNECTIONS_MAX = 4_096;
 
 export class DirectoryOwner {
   readonly node: KvNode;
-  /** See the constructor. */
   readonly #onMessage: (controlMessage: IpcMessage) => void;
   readonly #connections = new Set<IpcConnection>();
   /** The latest broadcast: a status, or the node's failure. A new client receives it first. */

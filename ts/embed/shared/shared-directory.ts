@@ -162,9 +162,10 @@ export class SharedDirectory implements NodeHandle {
       if (await this.#runAsIpcClient()) {
         ownerlessSince = clock.now();
         nextLockAttemptAt = ownerlessSince;
+      } else {
+        // Sleep, but stop early if the store closes or fails.
+        await this.#waitFor(() => false, Math.min(RETRY_DELAY_MS.max, Math.max(RETRY_DELAY_MS.min, elapsedMs / 20)));
       }
-      // Sleep, but stop early if the store closes or fails.
-      else await this.#waitFor(() => false, Math.min(RETRY_DELAY_MS.max, Math.max(RETRY_DELAY_MS.min, elapsedMs / 20)));
     }
   }
 

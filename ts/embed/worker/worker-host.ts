@@ -37,6 +37,7 @@ export class WorkerHost implements NodeHost {
   /** The transport's current connection, which receives all responses. */
   #requester: { reply(frame: Uint8Array): void } | undefined;
   #releaseServerKeepAlive: (() => void) | undefined;
+  /** The error that the `failed` event has reported. */
   #failure: EraftError | undefined;
   /** Set once the worker has died or is being terminated. */
   #endReason: EraftError | undefined;
