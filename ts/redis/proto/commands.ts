@@ -1,6 +1,6 @@
 // The Redis command table. Its source is proto/redis-commands.txt, which also describes the flags.
 import { COMMAND_TABLE } from './generated/commands.js';
-import { type KeySelector, textOf } from './keys.js';
+import { type KeySelector, lowerCaseHead } from './keys.js';
 
 export type { NameWithHandler } from './generated/commands.js';
 
@@ -44,9 +44,9 @@ export const PUBLIC_REDIS_COMMANDS = Object.values<RedisCommandSpec>(REDIS_COMMA
 /** Returns the row of the command that `args` names, or undefined if there is none. The arity is not checked. */
 export function redisCommandSpec(args: readonly Uint8Array[]): RedisCommandSpec | undefined {
   const table: Readonly<Record<string, RedisCommandSpec>> = REDIS_COMMANDS;
-  const name = textOf(args[0]);
+  const name = lowerCaseHead(args[0]);
   if (name.includes('|')) return undefined;
-  return table[Object.hasOwn(table, name) ? name : `${name}|${textOf(args[1])}`];
+  return table[Object.hasOwn(table, name) ? name : `${name}|${lowerCaseHead(args[1])}`];
 }
 
 export function acceptsWordCount({ arity }: RedisCommandSpec, count: number): boolean {

@@ -3,8 +3,8 @@
 /** Selects keys from a command's words, the first of which is its name. It accepts malformed commands too. */
 export type KeySelector = <Word extends Uint8Array>(args: readonly Word[]) => Word[];
 
-/** Returns an option or a number as lower-case text. No valid one is as long as the 32 bytes that are decoded. */
-export const textOf = (word: Uint8Array | undefined): string =>
+/** Returns the first 32 bytes of a word as lower-case text. Every valid command name, option and number is shorter. */
+export const lowerCaseHead = (word: Uint8Array | undefined): string =>
   String.fromCharCode(...(word?.subarray(0, 32) ?? [])).toLowerCase();
 
 /** Most commands have this one key. */
@@ -18,7 +18,7 @@ export function between(start: number, end?: number): KeySelector {
 
 /** The keys follow their number, which is at `index`. */
 export function countedAt(index: number): KeySelector {
-  return (args) => args.slice(index + 1, index + 1 + Math.max(0, Number(textOf(args[index])) || 0));
+  return (args) => args.slice(index + 1, index + 1 + Math.max(0, Number(lowerCaseHead(args[index])) || 0));
 }
 
 export function both(a: KeySelector, b: KeySelector): KeySelector {
@@ -43,7 +43,7 @@ export function streamReadLayout(args: readonly Uint8Array[]): StreamReadLayout 
   let groupIndex: number | undefined;
   let index = 1;
   while (index < args.length) {
-    const option = textOf(args[index++]);
+    const option = lowerCaseHead(args[index++]);
     if (option === 'streams') break;
     if (option === 'block') timeoutIndex = index;
     if (option === 'group') groupIndex = index;
@@ -63,7 +63,7 @@ export const ofStreamRead: KeySelector = (args) => {
 export const sortDestination: KeySelector = (args) => {
   let found = args.length;
   for (let index = 2; index < args.length; index++) {
-    const option = textOf(args[index]);
+    const option = lowerCaseHead(args[index]);
     if (option === 'store') found = ++index;
     else if (option === 'by' || option === 'get') index++;
     else if (option === 'limit') index += 2;
