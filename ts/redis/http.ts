@@ -10,7 +10,8 @@ import { querySource } from './client/query.js';
 
 export async function getCollection(exchange: Exchange, { kv }: HttpContext): Promise<HttpResponse> {
   const query = new Query(exchange.request.query, ['key', 'cursor', 'limit', ...READ_PARAMETERS]);
-  const [key, cursor] = [query.required('key'), query.text('cursor')];
+  const key = query.required('key');
+  const cursor = query.text('cursor');
   if (cursor !== undefined && !ELEMENT_CURSOR_PATTERN.test(cursor))
     throw badRequest('the cursor is invalid; pass that of the previous page');
   const limit = query.integer('limit', 1, PAGE_LIMIT.max) ?? PAGE_LIMIT.default;

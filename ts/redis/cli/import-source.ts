@@ -236,13 +236,15 @@ export class RedisSource implements ImportSource {
     const readers = types.flatMap((type, i) =>
       isCollectionType(type) ? this.#readCollection(keys[i] as Buffer, type) : [],
     );
-    let [parts, bytes] = [[] as CollectionPart[], 0];
+    let parts: CollectionPart[] = [];
+    let bytes = 0;
     for await (const part of concatenate(readers)) {
       parts.push({ ...part, key: this.#storedKey(Buffer.from(part.key)) });
       for (const element of part.elements) bytes += elementBytes(element) + WORD_OVERHEAD_BYTES * element.length;
       if (bytes < BATCH_BYTES_MAX) continue;
       yield { entries: [], parts, position: undefined };
-      [parts, bytes] = [[], 0];
+      parts = [];
+      bytes = 0;
     }
     yield { entries: [], parts, position: undefined };
   }
@@ -259,7 +261,7 @@ export class RedisSource implements ImportSource {
       if (problem !== undefined) this.#losses.skipKey(key, problem);
       const hasFieldTtls = problem === undefined && (await this.#hasFieldTtls(part));
       const ttlMs = part.more ? PERMANENT : Number(await this.#redis.pttl(key));
-      if (problem !== undefined || (ttlMs <= 0 && ttlMs !== PERMANENT)) {
+      if (problem !== undefined || hasExpired(ttlMs)) {
         // The key is skipped or has expired. An empty first part deletes the earlier parts.
         if (part.part > 0) yield { key, collection, part: 0, more: true, elements: [] };
         return;
@@ -321,8 +323,9 @@ export class RedisSource implements ImportSource {
     for (const key of keys) transaction.pttl(key);
     const [values, ...ttls] = unwrapReplies(await transaction.exec()) as [(Buffer | null)[], ...string[]];
     return keys.flatMap((key, i) => {
-      const [value, ttlMs] = [values[i], Number(ttls[i])];
-      if (!value || (ttlMs <= 0 && ttlMs !== PERMANENT)) return [];
+      const value = values[i];
+      const ttlMs = Number(ttls[i]);
+      if (!value || hasExpired(ttlMs)) return [];
       return {
         key: this.#storedKey(key),
         value,
@@ -331,6 +334,9 @@ export class RedisSource implements ImportSource {
     });
   }
 }
+
+/** Takes a reply of PTTL, which is -2 for a missing key. */
+const hasExpired = (ttlMs: number): boolean => ttlMs <= 0 && ttlMs !== PERMANENT;
 
 function isReplyError(error: unknown): error is Error {
   return (error as Error).name === 'ReplyError';

@@ -156,7 +156,8 @@ export function decodeReply(reply: Buffer, asBytes: boolean): RedisReply {
   const next = (): RedisReply => {
     const lineEnd = reply.indexOf('\r', offset);
     if (lineEnd < 0) throw malformedReply();
-    const [type, line] = [String.fromCharCode(reply[offset] ?? 0), reply.toString('utf8', offset + 1, lineEnd)];
+    const type = String.fromCharCode(reply[offset] ?? 0);
+    const line = reply.toString('utf8', offset + 1, lineEnd);
     offset = lineEnd + 2;
     if (type === '+') return line;
     if (type === '-') return new RedisError(line);

@@ -71,6 +71,7 @@ export async function* readAll(source: CollectionSource): AsyncGenerator<readonl
     const page: ElementPage = await readPage(source, cursor, count);
     if (nextItem !== undefined) assertStartsWith(source, page, nextItem);
     yield page.elements;
+    // Starting at 1 avoids a division by zero. An empty page leaves the count unchanged.
     const bytes = page.elements.reduce((sum, element) => sum + elementBytes(element), 1);
     count = Math.min(PAGE_ELEMENTS.max, Math.ceil((PAGE_BYTES_TARGET * page.elements.length) / bytes) || count);
     ({ cursor, nextItem } = page);
@@ -110,10 +111,8 @@ async function readByRank(source: CollectionSource, first: number, count: number
 }
 
 async function readEntries(source: CollectionSource, cursor: string | undefined, count: number): Promise<ElementPage> {
-  const entries = (await source.call('xrange', source.key, cursor ?? '-', '+', 'count', count + 1)) as [
-    Bytes,
-    Bytes[],
-  ][];
+  const reply = await source.call('xrange', source.key, cursor ?? '-', '+', 'count', count + 1);
+  const entries = reply as [id: Bytes, fields: Bytes[]][];
   const next = entries[count];
   return {
     elements: entries.slice(0, count).map(([id, fields]) => ['entry', id, ...fields]),

@@ -108,9 +108,9 @@ export class RedisRequests {
     const script = scriptIdOf(request);
     const retry = Promise.resolve(this.#retriesByScript.get(script)).then(run, run);
     this.#retriesByScript.set(script, retry);
-    return await retry.finally(
-      () => this.#retriesByScript.get(script) === retry && this.#retriesByScript.delete(script),
-    );
+    return await retry.finally(() => {
+      if (this.#retriesByScript.get(script) === retry) this.#retriesByScript.delete(script);
+    });
   }
 
   /** Throws if the request has more keys than can be declared, unless they are all in one shard. */

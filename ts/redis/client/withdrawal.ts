@@ -31,7 +31,7 @@ export class Withdrawal implements RequestObserver {
     const write = this.#write;
     if (write === undefined || write.isSettled) return;
     const { location } = write;
-    // Cancel a write that no leader can have. Otherwise ask the node to give it back, and then check again.
+    // Cancel a write that no leader can have. Otherwise ask the node to reject it, and then check again.
     if (location?.mayStillApply !== true || location.certainlyNotProposed) this.#pending.cancel(write, withdrawnError);
     else location.recall?.(this.tryWithdraw);
   };
