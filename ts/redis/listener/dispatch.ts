@@ -26,7 +26,7 @@ import type { Session } from './session.js';
 const NAMES_MAX = 65_536;
 /** Longer than the name of any command. */
 const NAME_BYTES_MAX = 32;
-const TOO_LARGE = `ERR request exceeds maximum allowed size (${REQUEST_BYTES_MAX} bytes or ${REQUEST_ARGS_MAX} arguments); split it into smaller ones`;
+const TOO_LARGE_ERROR = `ERR request exceeds maximum allowed size (${REQUEST_BYTES_MAX} bytes or ${REQUEST_ARGS_MAX} arguments); split it into smaller ones`;
 
 const toLowerCase = (byte: number): number => (byte >= 0x41 && byte <= 0x5a ? byte + 0x20 : byte);
 
@@ -98,7 +98,7 @@ export class Dispatcher {
   /** Explains why a request has no command. One without words was skipped because of its size. */
   #rejectionOf(args: Args): string {
     return args.length === 0
-      ? TOO_LARGE
+      ? TOO_LARGE_ERROR
       : unknownCommandMessage(args, this.#withSubcommands.has(lowerCaseArg(args[0])));
   }
 }

@@ -38,9 +38,11 @@ export function matchWork(pattern: string, textBytes: number): number {
  * proportional to the product of their lengths.
  */
 export function matchesGlob(pattern: string, text: string): boolean {
-  // `afterLastStar` is the pattern index after the most recent `*`, or -1 if there was none. `textIndexAtStar` is where
-  // the text that this star matches currently ends.
-  let [patternIndex, afterLastStar, textIndexAtStar] = [0, -1, 0];
+  let patternIndex = 0;
+  // The pattern index after the most recent `*`, or -1 if there was none.
+  let afterLastStar = -1;
+  // Where the text that this star matches currently ends.
+  let textIndexAtStar = 0;
   for (let textIndex = 0; textIndex < text.length; ) {
     if (pattern[patternIndex] === '*') {
       afterLastStar = ++patternIndex;
@@ -69,7 +71,8 @@ function matchItem(pattern: string, patternIndex: number, byte: string): number 
   if (pattern[patternIndex] !== '[')
     return pattern[skipEscape(patternIndex)] === byte ? skipEscape(patternIndex) + 1 : -1;
   const isPositiveClass = pattern[patternIndex + 1] !== '^';
-  let [index, isInClass] = [patternIndex + (isPositiveClass ? 1 : 2), false];
+  let index = patternIndex + (isPositiveClass ? 1 : 2);
+  let isInClass = false;
   while (index < pattern.length && pattern[index] !== ']') {
     const from = skipEscape(index);
     // A range such as `a-c` has its bounds at `from` and `to`, in either order. For a single character, they are equal.

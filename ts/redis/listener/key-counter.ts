@@ -81,7 +81,8 @@ export class KeyCounter {
       await sleep(clock, (THROTTLE_FACTOR * pass.elapsedMs) / pass.steps);
       if (clock.now() >= this.#idleAt) return;
     }
-    [this.#completed, this.#unfinished] = [pass, undefined];
+    this.#completed = pass;
+    this.#unfinished = undefined;
     const isCheap = pass.steps === 1 && pass.elapsedMs < STEP_MS_MAX;
     this.#recountAt = clock.now() + (isCheap ? 0 : THROTTLE_FACTOR * pass.elapsedMs);
   }

@@ -44,15 +44,15 @@ interface KeyspaceEventsDeps {
 }
 
 export class KeyspaceEvents {
-  readonly #context: KeyspaceEventsDeps;
+  readonly #deps: KeyspaceEventsDeps;
   readonly #setOnSiblings: (flags: string, ticket: number) => void;
   #flags = `${EVENT_CLASSES}KE`;
   /** The number that the latest CONFIG SET drew from a shared counter. The highest wins, so all threads agree. */
   #ticket: number | undefined;
 
-  constructor(context: KeyspaceEventsDeps) {
-    this.#context = context;
-    this.#setOnSiblings = context.siblings.update('keyspace events', this.#set.bind(this));
+  constructor(deps: KeyspaceEventsDeps) {
+    this.#deps = deps;
+    this.#setOnSiblings = deps.siblings.update('keyspace events', this.#set.bind(this));
   }
 
   /**
@@ -75,17 +75,20 @@ export class KeyspaceEvents {
     const validFlags = VALID_FLAGS.filter((flag) => requested.has(flag));
     if (validFlags.length < requested.size)
       throwRedisError(`ERR CONFIG SET failed: the valid event flags are A${VALID_FLAGS.join('')}`);
-    const [flags, ticket] = [validFlags.join(''), this.#context.counts.redisLastTicket.add(1)];
+    const flags = validFlags.join('');
+    const ticket = this.#deps.counts.redisLastTicket.add(1);
     this.#set(flags, ticket);
     this.#setOnSiblings(flags, ticket);
   }
 
   #set(flags: string, ticket: number): void {
-    if (ticket > (this.#ticket ?? 0)) [this.#flags, this.#ticket] = [flags, ticket];
+    if (ticket <= (this.#ticket ?? 0)) return;
+    this.#flags = flags;
+    this.#ticket = ticket;
   }
 
   *notificationsFor({ kind, cause, key }: RawChange): Iterable<[channel: string, message: string]> {
-    this.#context.siblings.receiveUpdates();
+    this.#deps.siblings.receiveUpdates();
     const [database, name] = splitStoredKey(toByteString(key));
     for (const [eventClass, event] of eventsOf(kind, cause)) {
       if (!this.#flags.includes(eventClass)) continue;

@@ -26,10 +26,10 @@ import { fairShareThrottle, type TimeSlicer } from './time-slicer.js';
 const OUTPUT_BYTES = 1.5 * LIMITS.valueBytesMax;
 /** The input of one native call, after which a batch checks its time slice and its user's fair share again. */
 const INPUT_BYTES = 128 * KiB;
-/**
- * Leaves a user's misses 40 % of the thread. A step that takes longer than the maximum has met a pause of the process.
- */
-const [MISS_WORK_PER_MS, CHARGED_MS_MAX] = [2.5 * WORK_PER_MS, 50];
+/** The price of time that is spent on misses. It limits those of one user to 40 % of the thread's time. */
+const MISS_WORK_PER_MS = 2.5 * WORK_PER_MS;
+/** The most time that is charged for one step. A longer one has met a pause of the process. */
+const CHARGED_MS_MAX = 50;
 /** Accepts whatever the replica has applied. */
 const ANY_STATE: ReadBarrier = { index: 0, dueCutoff: undefined, logTime: 0 };
 

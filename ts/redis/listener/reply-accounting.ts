@@ -113,7 +113,7 @@ export class ReplyMemory {
 
   /** Runs `build`, which changes nothing, until its reply finds room. */
   async assemble(build: (encodeValue: (bytes: Uint8Array) => Reply) => Promise<Reply>): Promise<Reply> {
-    for (; ; await this.waitForRoom()) {
+    for (;;) {
       try {
         return await build(this.createEncoder());
       } catch (error) {
@@ -121,6 +121,7 @@ export class ReplyMemory {
       } finally {
         this.release();
       }
+      await this.waitForRoom();
     }
   }
 }

@@ -32,6 +32,8 @@ export const TOO_LARGE = emptyRequest();
 const PLAIN_KEY_BYTES_MAX = 1_024;
 /** Removed rows are dropped once there are this many, or the queue is empty. */
 const REMOVED_ROWS_MAX = 1_024;
+/** An empty queue keeps this many rows, so that a connection does not allocate them for each pipeline. */
+const REUSED_ROWS_MAX = 32;
 
 const isPlainKey = (length: number): boolean => length > 0 && length <= PLAIN_KEY_BYTES_MAX;
 
@@ -102,8 +104,7 @@ export class RequestQueue {
     this.length -= count;
     this.#firstArgs = undefined;
     if (this.length > 0 && this.#first < REMOVED_ROWS_MAX) return;
-    // Short arrays are kept, so that a connection does not allocate them for each pipeline.
-    if (this.#first > 32) {
+    if (this.#first > REUSED_ROWS_MAX) {
       this.#commands.splice(0, this.#first);
       this.#buffers.splice(0, this.#first);
       this.#rows.splice(0, this.#first * ROW_LENGTH);

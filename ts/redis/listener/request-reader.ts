@@ -46,7 +46,7 @@ const PRE_AUTH_REQUEST_BYTES_MAX = 4 * KiB;
 /** No memory is reserved for an incomplete request until more than this has arrived. */
 const SMALL_REQUEST_BYTES = 16 * KiB;
 /** Limits the digits of a length, which leading zeros could otherwise extend forever. */
-const DIGITS_MAX = 11;
+const DIGITS_MAX = 12;
 const [STAR, DOLLAR, MINUS, ZERO, CR, LF] = [42, 36, 45, 48, 13, 10];
 /** The memory of a Buffer object. */
 const WORD_OVERHEAD_BYTES = 128;
@@ -226,7 +226,7 @@ export class RequestReader {
       }
       const digit = byte - ZERO;
       number = 10 * number + digit;
-      if (digit < 0 || digit > 9 || number > max || index - first > DIGITS_MAX)
+      if (digit < 0 || digit > 9 || number > max || index - first >= DIGITS_MAX)
         throwProtocolError(`invalid ${label} length`);
     }
     return undefined;

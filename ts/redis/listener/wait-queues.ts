@@ -14,8 +14,7 @@
 // Assumes: a key that has nothing for one waiter has nothing for the others in the same queue.
 // Tested:  test/integration/redis/blocking.test.ts, test/integration/redis/wait-queues.test.ts
 import { fromLatin1 } from '../../base/bytes.js';
-import type { Clock } from '../../base/clock.js';
-import { sleep, type Timer } from '../../base/clock.js';
+import { type Clock, sleep, type Timer } from '../../base/clock.js';
 import { FanOutPacer } from '../../base/fan-out-pacer.js';
 import { invariant } from '../../base/invariant.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
@@ -52,6 +51,7 @@ interface Queue {
   /** Identifies the key and the queue name on all threads. */
   readonly id: string;
   readonly key: string;
+  readonly name: string;
   /** The waiters and their tickets, in order of arrival. */
   readonly waiters: Map<Waiter, number>;
   /** The ticket that the other threads know as the first. Undefined until a waiter has found nothing. */
@@ -121,7 +121,7 @@ export class WaitQueues {
     );
     // A waiter causes up to two announcements: now, and when it leaves.
     user?.chargeWork(2 * this.#deps.siblings.count * (ANNOUNCEMENT_WORK + queue.id.length));
-    this.#announce(queue, queueName);
+    this.#announce(queue);
     this.#lingering.get(awaited)?.cancel();
     this.#lingering.delete(awaited);
     awaited.resume?.();
@@ -138,7 +138,7 @@ export class WaitQueues {
     const awaited = this.#keys.get(key);
     const queue = awaited?.queues.get(waiter.queueName);
     if (awaited === undefined || !queue?.waiters.delete(waiter)) return;
-    if (queue.announced !== undefined) this.#announce(queue, waiter.queueName);
+    if (queue.announced !== undefined) this.#announce(queue);
     if (passesSignal) this.#signal(queue);
     if (queue.waiters.size === 0) awaited.queues.delete(waiter.queueName);
     if (awaited.queues.size > 0 || this.#lingering.has(awaited)) return;
@@ -147,11 +147,11 @@ export class WaitQueues {
     else this.#lingering.set(awaited, this.#deps.clock.after(LINGER_MS, stop));
   }
 
-  #announce(queue: Queue, name: string): void {
+  #announce(queue: Queue): void {
     const ticket = queue.waiters.values().next().value;
     if (ticket === queue.announced) return;
     queue.announced = ticket;
-    this.#announceToSiblings(queue.key, name, this.#deps.siblings.thread, ticket);
+    this.#announceToSiblings(queue.key, queue.name, this.#deps.siblings.thread, ticket);
   }
 
   #onAnnounced(key: string, name: string, thread: number, ticket: number | undefined): void {
@@ -223,5 +223,5 @@ export class WaitQueues {
 const queueId = (key: string, name: string): string => `${name.length} ${name}${key}`;
 
 function newQueue(key: string, name: string): Queue {
-  return { id: queueId(key, name), key, waiters: new Map(), announced: undefined, isSignalDeferred: false };
+  return { id: queueId(key, name), key, name, waiters: new Map(), announced: undefined, isSignalDeferred: false };
 }
