@@ -15,13 +15,14 @@ import { EraftError } from '../../base/errors.js';
 import type { EndRead } from '../../base/fan-out-pacer.js';
 import { invariant } from '../../base/invariant.js';
 import { KiB } from '../../base/limits.js';
+import { TIMEOUT_MS_MAX } from '../../client/options.js';
+import { isValidKey } from '../client/request.js';
 import type { Withdrawal } from '../client/withdrawal.js';
 import { storedKey, storedKeys } from '../proto/databases.js';
 import type { RedisContext } from './context.js';
-import { errorOfReply, type Reply, throwRedisError, toByteString } from './replies.js';
+import { errorOfReply, nilArray, type Reply, throwRedisError, toByteString } from './replies.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
-import { isValidKey } from './store.js';
 import type { Waiter, WaitQueues } from './wait-queues.js';
 
 const KEYS_MAX = 1_024;
@@ -34,8 +35,6 @@ const USER_WATCHES_MAX = 4_096;
 const WATCH_BYTES = 4 * KiB;
 /** The estimated number of copies of a key that waiting for it keeps in memory. */
 const KEY_COPIES = 8;
-/** Node's timers fire at once if their delay is longer. */
-const TIMER_MS_MAX = 2 ** 31 - 1;
 /**
  * The time between tries to withdraw an attempt. If its shards have leaders, a command is also not withdrawn for this
  * long after its start, because a client that has only closed its sending side still expects an element that is there.
@@ -90,7 +89,7 @@ export class BlockedClient implements Waiter {
     wait: Wait,
     queues: WaitQueues,
     withdrawal: Withdrawal,
-    { clock, service }: RedisContext,
+    { clock, service }: Pick<RedisContext, 'clock' | 'service'>,
   ) {
     if (wait.keys.length > KEYS_MAX)
       throwRedisError(`ERR a blocking command can wait for at most ${KEYS_MAX} keys; use several connections`);
@@ -161,7 +160,7 @@ export class BlockedClient implements Waiter {
 
   #interruptAt(deadline: number): void {
     const ms = Math.ceil(deadline - this.#clock.now());
-    if (ms > 0) this.#timer = this.#clock.after(Math.min(ms, TIMER_MS_MAX), () => this.#interruptAt(deadline));
+    if (ms > 0) this.#timer = this.#clock.after(Math.min(ms, TIMEOUT_MS_MAX), () => this.#interruptAt(deadline));
     else this.interrupt('timeout');
   }
 
@@ -234,7 +233,8 @@ export class BlockedClient implements Waiter {
   /** As in Redis, a key that has received a value of another type does not end the wait. */
   async #retrySignalled(retry: Attempt): Promise<Reply | undefined> {
     invariant(this.#mayRetry, 'no attempt is repeated for a client that has stopped waiting');
-    [this.#attempted, this.#signalled] = [this.#signalled, new Set()];
+    this.#attempted = this.#signalled;
+    this.#signalled = new Set();
     const keys = [...this.#keys].filter(([stored]) => this.#attempted.has(stored)).map(([, key]) => key);
     let reply = await retry(this.#wait.argsFor(keys));
     if (errorOfReply(reply)?.code === 'WRONGTYPE' && !this.#wait.needsKey) {
@@ -254,7 +254,7 @@ export class BlockedClient implements Waiter {
 
   #interruptionReply(): Reply {
     if (this.#interruption === 'error') throwRedisError('UNBLOCKED client unblocked via CLIENT UNBLOCK');
-    if (this.#interruption === 'timeout') return this.#session.resp3 ? '_\r\n' : '*-1\r\n';
+    if (this.#interruption === 'timeout') return nilArray(this.#session.resp3);
     // The command gets no reply, so a client that reconnects sends it again. The commands after it must not run.
     this.#session.connection.end();
     return '';

@@ -91,9 +91,9 @@ export function blockingCommands(context: RedisContext) {
   const blocking = (spec: RedisCommandSpec, waitOf: WaitOf, prepare?: typeof resolveLastIds): Handler => ({
     ordering: 'exclusive',
     run(session, received) {
-      const { database, caller } = session;
+      const { database, caller, store } = session;
       const args = [...received];
-      const withdrawal = session.createWithdrawal();
+      const withdrawal = store.createWithdrawal();
       const attempt = (words: Args): Promise<Reply> =>
         spec.isReadOnly
           ? ReadRun.readOne(session, replicate(spec, session, words, database))

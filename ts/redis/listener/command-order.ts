@@ -12,12 +12,12 @@
 // Tested:  test/integration/redis/commands.test.ts, test/integration/redis/pipelined-reads.test.ts
 import { invariant } from '../../base/invariant.js';
 import { KiB } from '../../base/limits.js';
+import { isValidKey } from '../client/request.js';
 import { storedKeys } from '../proto/databases.js';
 import type { OrderingClass, RedisCommand } from './command.js';
 import { ReadRun } from './read-run.js';
 import type { RequestQueue } from './request-queue.js';
 import type { Session } from './session.js';
-import { isValidKey } from './store.js';
 import { combinedReplyOf, isPut } from './write-run.js';
 
 /** The limit on Sentinel queries in flight, each of which asks other nodes. */

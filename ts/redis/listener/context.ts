@@ -7,13 +7,16 @@ import type { RedisStats } from './stats.js';
 import type { RedisStore } from './store.js';
 import type { TimeSlicer } from './time-slicer.js';
 
+/** What this node knows about the cluster. */
+export interface ClusterState extends StatusSource {
+  readonly isAnyDiskFull: boolean;
+  readonly canReachLeader: boolean;
+  isShardLeaderless(key: Uint8Array): boolean;
+}
+
 /** What the connections and commands of one Redis listener share. */
 export interface RedisContext {
-  readonly service: StatusSource & {
-    readonly isAnyDiskFull: boolean;
-    readonly canReachLeader: boolean;
-    isShardLeaderless(key: Uint8Array): boolean;
-  };
+  readonly service: ClusterState;
   /** The client for the listener's own requests, such as watches. Commands use `Session.store`. */
   readonly store: RedisStore;
   readonly stats: RedisStats;

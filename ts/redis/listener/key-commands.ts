@@ -4,13 +4,13 @@
 // Each `run` converts its keys to stored keys (../proto/databases.ts), so what it sends to the log needs no SELECT.
 import { EraftError } from '../../base/errors.js';
 import { keyPermission } from '../../kv/auth/access-control.js';
+import { isValidKey } from '../client/request.js';
 import { storedKey, storedKeys } from '../proto/databases.js';
 import { argAt, type Handler, type Handlers } from './command.js';
 import type { PipelinedReads } from './pipelined-reads.js';
 import { array, integer, integerOfReply, lowerCaseArg, nil, type Reply } from './replies.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
-import { isValidKey } from './store.js';
 
 /** The limit on the key bytes that one DEL deletes atomically. */
 const DELETION_BYTES_MAX = 750_000;
@@ -115,19 +115,17 @@ function transfer(sourceRight: 'read' | 'write', targetOf: TargetOf): Handler {
   };
 }
 
-export function keyCommands() {
-  return {
-    get: { readAcrossShards: get },
-    mget: { readAcrossShards: mget },
-    exists: { readAcrossShards: exists },
-    touch: { readAcrossShards: exists },
-    ttl: { readsExpiry: true },
-    pttl: { readsExpiry: true },
-    expiretime: { readsExpiry: true },
-    pexpiretime: { readsExpiry: true },
-    del: { run: del },
-    unlink: { run: del },
-    move: transfer('write', moveTarget),
-    copy: transfer('read', copyTarget),
-  } satisfies Handlers;
-}
+export const KEY_COMMANDS = {
+  get: { readAcrossShards: get },
+  mget: { readAcrossShards: mget },
+  exists: { readAcrossShards: exists },
+  touch: { readAcrossShards: exists },
+  ttl: { readsExpiry: true },
+  pttl: { readsExpiry: true },
+  expiretime: { readsExpiry: true },
+  pexpiretime: { readsExpiry: true },
+  del: { run: del },
+  unlink: { run: del },
+  move: transfer('write', moveTarget),
+  copy: transfer('read', copyTarget),
+} satisfies Handlers;

@@ -84,9 +84,10 @@ async function filterMatches(
 }
 
 /** Implements KEYS. */
-function keys({ timeSlicer }: RedisContext, session: Session, args: Args): Promise<Reply> {
+function keys(timeSlicer: TimeSlicer, session: Session, args: Args): Promise<Reply> {
   return session.connection.replyMemory.assemble(async (encodeValue) => {
-    const [pattern, found] = [toByteString(args[1]), [] as Reply[]];
+    const pattern = toByteString(args[1]);
+    const found: Reply[] = [];
     for await (const page of scanKeyPages(session, pattern))
       found.push(...(await filterMatches(timeSlicer, session, page, pattern)).map(encodeValue));
     return array(found);
@@ -122,14 +123,15 @@ function lastKeyOfCursor(cursors: MirroredCache, cursor: string): Buffer | undef
  * the last key. An unknown cursor is an error. Restarting the scan instead would never end if a load balancer sends the
  * calls to different nodes.
  */
-function scan({ timeSlicer }: RedisContext, session: Session, args: Args, cursors: MirroredCache): Promise<Reply> {
+function scan(timeSlicer: TimeSlicer, session: Session, args: Args, cursors: MirroredCache): Promise<Reply> {
   return session.connection.replyMemory.assemble(async (encodeValue) => {
     const { pattern, limit, type } = parseScanOptions(args);
     const gt = lastKeyOfCursor(cursors, toByteString(args[1]));
     const found: Reply[] = [];
     // The cursor stays '0' ("scan complete") unless the limit is reached.
-    let [remaining, cursor] = [limit, '0'];
-    for await (const page of scanKeyPages(session, pattern, { limit: remaining, ...(gt && { gt }) })) {
+    let cursor = '0';
+    let remaining = limit;
+    for await (const page of scanKeyPages(session, pattern, { limit, ...(gt && { gt }) })) {
       const ofType = page.filter((each) => type === undefined || each.type === type);
       found.push(...(await filterMatches(timeSlicer, session, ofType, pattern)).map(encodeValue));
       for (const { key } of page) {
@@ -148,6 +150,7 @@ async function dbSize(session: Session): Promise<Reply> {
   return integer(count);
 }
 
+/** Deletes the keys in `ranges`, and removes each range from that array once it is empty. Not atomic. */
 async function flush(session: Session, args: Args, ranges: RangeOptions<string>[]): Promise<Reply> {
   const mode = args.length === 1 ? 'sync' : lowerCaseArg(args[1]);
   if (args.length > 2 || (mode !== 'sync' && mode !== 'async')) throwRedisError(SYNTAX_ERROR);
@@ -204,19 +207,19 @@ function flushCommand(scope: 'database' | 'all'): Handler {
   };
 }
 
-export function keyspaceCommands(context: RedisContext) {
+export function keyspaceCommands({ timeSlicer, siblings }: Pick<RedisContext, 'timeSlicer' | 'siblings'>) {
   // Maps SCAN cursors to the last key that was returned.
-  const cursors = new MirroredCache('cursors', CURSOR_CACHE_BYTES_MAX, context.siblings);
+  const cursors = new MirroredCache('cursors', CURSOR_CACHE_BYTES_MAX, siblings);
   return {
     keys: {
       ...patternCommand((args) => toByteString(args[1])),
-      run: (session, args) => keys(context, session, args),
+      run: (session, args) => keys(timeSlicer, session, args),
     },
     scan: {
       ...patternCommand((args) => parseScanOptions(args).pattern),
-      run: (session, args) => scan(context, session, args, cursors),
+      run: (session, args) => scan(timeSlicer, session, args, cursors),
     },
-    dbsize: { ...ALL_KEYS_COMMAND, run: (session) => dbSize(session) },
+    dbsize: { ...ALL_KEYS_COMMAND, run: dbSize },
     flushdb: flushCommand('database'),
     flushall: flushCommand('all'),
   } satisfies Handlers;

@@ -30,9 +30,10 @@ const TOO_MANY_CHANNELS = 'ERR too many channels; request fewer';
 
 /** Returns the number of each channel's subscribers on this node. */
 type CountLocal = (channels: readonly string[]) => Promise<number[]>;
+type NumsubDeps = Pick<RedisContext, 'service' | 'store' | 'threadCount' | 'clock' | 'random'>;
 
 export class ClusterNumsub {
-  readonly #context: RedisContext;
+  readonly #deps: NumsubDeps;
   readonly #feed: RedisChangeFeed;
   readonly #countLocal: CountLocal;
   /** No result is older than its call, so it shows every subscription that was confirmed before. */
@@ -40,17 +41,17 @@ export class ClusterNumsub {
   readonly #pendingQueries = new Map<string, (response: number[]) => void>();
 
   /** @param feed - Delivers published messages to `onMessage`. */
-  constructor(context: RedisContext, feed: RedisChangeFeed, countLocal: CountLocal) {
-    this.#context = context;
+  constructor(deps: NumsubDeps, feed: RedisChangeFeed, countLocal: CountLocal) {
+    this.#deps = deps;
     this.#feed = feed;
     this.#countLocal = countLocal;
-    this.#nodeStatuses = shareCalls(() => context.service.nodeStatuses(STATUS_TIMEOUT_MS), 'next');
+    this.#nodeStatuses = shareCalls(() => deps.service.nodeStatuses(STATUS_TIMEOUT_MS), 'next');
   }
 
   async count(channels: readonly string[], { caller, store }: Subscriber): Promise<number[]> {
     const hexBytes = channels.reduce((sum, { length }) => sum + 2 * length, 0);
     if (channels.length > CHANNELS_MAX || hexBytes > LIMITS.valueBytesMax) throwRedisError(TOO_MANY_CHANNELS);
-    const { service, threadCount } = this.#context;
+    const { service, threadCount } = this.#deps;
     caller?.chargeWork(threadCount * (WORK.perQuery + WORK.perChannel * channels.length + WORK.perByte * hexBytes));
     const others = (await this.#nodeStatuses()).filter(
       (node) => node.id !== service.nodeId && node.hasRedisSubscribers,
@@ -58,7 +59,7 @@ export class ClusterNumsub {
     const pendingNodes = new Set(others.map(({ id }) => id));
     let sums = await this.#countLocal(channels);
     if (pendingNodes.size === 0) return sums;
-    const id = secretBytes(QUERY_ID_BYTES, this.#context.random).toString('hex');
+    const id = secretBytes(QUERY_ID_BYTES, this.#deps.random).toString('hex');
     let finish = (): void => undefined;
     const finished = new Promise<void>((resolve) => {
       finish = resolve;
@@ -73,7 +74,7 @@ export class ClusterNumsub {
       await this.#feed.whenStarted();
       const hexChannels = channels.map((channel) => fromLatin1(channel).toString('hex'));
       await this.#publish(store, ['query', id, service.nodeId, ...hexChannels]);
-      const timer = this.#context.clock.after(RESPONSE_TIMEOUT_MS, finish);
+      const timer = this.#deps.clock.after(RESPONSE_TIMEOUT_MS, finish);
       await finished;
       timer.cancel();
       return sums;
@@ -85,7 +86,7 @@ export class ClusterNumsub {
 
   /** Every thread that follows the feed responds for its whole node. The first response counts. */
   async onMessage(message: string): Promise<void> {
-    const { service, store } = this.#context;
+    const { service, store } = this.#deps;
     // The message is untrusted, because scripts can publish to this channel. So split off at most the kind, the query
     // id, a node id and `CHANNELS_MAX` counts.
     const [kind, id = '', sender, ...fields] = message.split(' ', 3 + CHANNELS_MAX);

@@ -15,6 +15,7 @@ import { KiB, LIMITS, MiB } from '../../base/limits.js';
 import type { Shard } from '../../client/shard-map.js';
 import { encodeLists } from '../../proto/byte-lists.js';
 import { SMALLEST_KEY } from '../../proto/command-batch.js';
+import { isValidKey } from '../client/request.js';
 import { databasePrefix, storedKey } from '../proto/databases.js';
 import { encodeCommand, ReadCommands, type RedisReads, type RedisReplies } from '../proto/reads.js';
 import { argAt, type RedisCommand } from './command.js';
@@ -27,7 +28,6 @@ import { NoRoomError } from './reply-accounting.js';
 import { RequestQueue } from './request-queue.js';
 import { type Args, toRawRequest } from './request-reader.js';
 import type { Session } from './session.js';
-import { isValidKey } from './store.js';
 
 const COMMANDS_MAX = 128;
 /** No command joins a request of this size. A request may be answered only in part, and its rest is encoded again. */
@@ -44,7 +44,8 @@ const UNQUEUED_COST_MAX = 4 * MiB;
  * Work is charged only when its reply arrives. A user who has this many reads pending therefore gets the lower budget,
  * and gains little by opening more connections.
  */
-const [PENDING_READS_MANY, UNQUEUED_COST_LOW] = [16, 128 * KiB];
+const PENDING_READS_MANY = 16;
+const UNQUEUED_COST_LOW = 128 * KiB;
 /** A client that takes longer to read one part of a streamed reply is disconnected. */
 const STALL_MS = 30_000;
 
@@ -78,7 +79,8 @@ export class ReadRun implements CommandRun {
 
   /** Runs a single command whose reply is never streamed. */
   static readOne(session: Session, replicated: ReplicatedCommand): Promise<Reply> {
-    const [run, parts] = [new ReadRun(session), [] as Reply[]];
+    const run = new ReadRun(session);
+    const parts: Reply[] = [];
     run.requests.push(/* command */ undefined, toRawRequest(replicated.args));
     run.#replicated.push(replicated);
     return new Promise((resolve, fail) =>

@@ -27,6 +27,7 @@ export const integer = (number: number): Reply => `:${number}\r\n`;
 export const integerOfReply = (reply: Reply): number => Number.parseInt(reply.slice(1), 10);
 export const bulk = (text: string): Reply => `$${text.length}\r\n${text}\r\n`;
 export const nil = (resp3: boolean): Reply => (resp3 ? '_\r\n' : '$-1\r\n');
+export const nilArray = (resp3: boolean): Reply => (resp3 ? '_\r\n' : '*-1\r\n');
 export const array = (items: readonly Reply[]): Reply => `*${items.length}\r\n${items.join('')}`;
 /** Encodes an out-of-band message, such as one from pub/sub. */
 export const push = (resp3: boolean, items: readonly Reply[]): Reply =>

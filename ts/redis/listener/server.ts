@@ -28,11 +28,10 @@ import type { RedisCommand } from './command.js';
 import { defineCommands } from './command-table.js';
 import { RedisConnection } from './connection.js';
 import { CONNECTION_COMMANDS, serverCommands, TRANSACTION_COMMANDS } from './connection-commands.js';
-import type { RedisContext } from './context.js';
+import type { ClusterState, RedisContext } from './context.js';
 import { Dispatcher } from './dispatch.js';
-import { keyCommands } from './key-commands.js';
+import { KEY_COMMANDS } from './key-commands.js';
 import { keyspaceCommands } from './keyspace-commands.js';
-import type { StatusSource } from './listeners.js';
 import { IsolationMonitor } from './outage.js';
 import { pubsubCommands } from './pubsub.js';
 import { ReadBatcher } from './read-batcher.js';
@@ -51,13 +50,10 @@ const CONSUMER_GRACE_MS = 250;
 const TCP_KEEP_ALIVE_MS = 60_000;
 
 /** The part of the node's key-value service that the Redis server uses. */
-interface RedisService extends FrameService, StatusSource {
+interface RedisService extends FrameService, ClusterState {
   readonly access: AccessControl;
   readonly costBudgets: CostBudgets;
   readonly reachesQuorum: boolean;
-  readonly isAnyDiskFull: boolean;
-  readonly canReachLeader: boolean;
-  isShardLeaderless(key: Uint8Array): boolean;
   /** Without it, every read is sent as a request. */
   readonly cachedReads?: BatchReader;
   /** The Unix time on which the nodes agree, or undefined if it is not known yet. */
@@ -165,14 +161,14 @@ export class RedisServer {
         { arrivalClock, unixMs },
       );
     const store = openStore();
+    const sessions = (): Session[] =>
+      [...this.#connections].filter(({ isClosed }) => !isClosed).map(({ session }) => session);
     const stores = new UserClients(openStore, memory.bytesMax, threadCount, () =>
       sessions().map((session) => session.store),
     );
     const context = { ...this.#options, service, store, stats, siblings, timeSlicer: new TimeSlicer(clock) };
     const broker = new Broker(context);
     const sentinel = new Sentinel(service, broker, siblings, masterName);
-    const sessions = (): Session[] =>
-      [...this.#connections].filter(({ isClosed }) => !isClosed).map(({ session }) => session);
     const now = (): number => service.unixMs() ?? unixMs();
     const commands = commandTable(context, now, broker, sentinel, sessions);
     const dispatcher = new Dispatcher(commands);
@@ -293,7 +289,7 @@ export function commandTable(
 ): RedisCommand[] {
   const { timeSlicer, siblings } = context;
   return defineCommands({
-    ...keyCommands(),
+    ...KEY_COMMANDS,
     ...blockingCommands(context),
     ...keyspaceCommands(context),
     ...TRANSACTION_COMMANDS,

@@ -7,7 +7,8 @@ import type { Caller, Credentials, Permission } from '../../kv/auth/access-contr
 import { flushEvent } from '../../kv/events/event.js';
 import type { CostBudgets } from '../../proto/cost-budgets.js';
 import type { UserClients } from '../../server/common/user-clients.js';
-import type { Execution } from '../client/request.js';
+import { type Execution, encodedBytes, type RedisRequest } from '../client/request.js';
+import type { RedisResult } from '../client/result.js';
 import type { RequestSequence } from '../client/sequence.js';
 import type { Withdrawal } from '../client/withdrawal.js';
 import { redisCommandSpec } from '../proto/commands.js';
@@ -19,7 +20,7 @@ import { postProcessReply, type ReplicatedCommand } from './replicated-command.j
 import type { Reply } from './replies.js';
 import type { ReplyMemory } from './reply-accounting.js';
 import type { PausableConnection, ScriptQueues } from './script-queue.js';
-import { encodedBytes, type RedisRequest, type RedisResult, type RedisStore } from './store.js';
+import type { RedisStore } from './store.js';
 import type { StreamSlots } from './stream-slots.js';
 import type { TimeSlicer } from './time-slicer.js';
 import { RedisTransaction } from './transaction.js';
@@ -245,10 +246,6 @@ export class Session implements Subscriber {
 
   acquireStreamSlot(): Promise<() => void> {
     return this.#deps.streamSlots.acquire(this.caller, this.connection);
-  }
-
-  createWithdrawal(): Withdrawal {
-    return this.store.createWithdrawal();
   }
 
   runInStateMachine(request: RedisRequest): Promise<RedisResult> {

@@ -14,9 +14,6 @@ import { COMMAND_TIMEOUT_MS } from './outage.js';
 import { ShardReads } from './shard-reads.js';
 import type { WatchKey } from './wait-queues.js';
 
-export { encodedBytes, isValidKey } from '../client/request.js';
-export type { RedisRequest, RedisResult };
-
 interface LocalNode {
   readonly arrivalClock: ArrivalClock;
   readonly unixMs: () => number;

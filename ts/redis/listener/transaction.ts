@@ -14,12 +14,15 @@ import { fromLatin1 } from '../../base/bytes.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { LIMITS } from '../../base/limits.js';
 import type { Caller } from '../../kv/auth/access-control.js';
+import { encodedBytes, isValidKey, type RedisRequest } from '../client/request.js';
+import type { RedisResult } from '../client/result.js';
 import { selectCommand } from './databases.js';
 import { postProcessReply, type ReplicatedCommand } from './replicated-command.js';
 import {
   array,
   catchToReply,
   nil,
+  nilArray,
   OK,
   QUEUED,
   type Reply,
@@ -28,7 +31,7 @@ import {
   toByteString,
 } from './replies.js';
 import { type Args, estimateMemoryBytes, REQUEST_BYTES_MAX } from './request-reader.js';
-import { encodedBytes, isValidKey, type RedisRequest, type RedisResult, type RedisStore } from './store.js';
+import type { RedisStore } from './store.js';
 
 /** EXEC sends a check for each watched key, in one batch with the transaction itself. */
 const WATCHED_KEYS_MAX = LIMITS.batchCommandsMax - 1;
@@ -201,13 +204,12 @@ export class RedisTransaction {
   async exec(session: Executor): Promise<Reply> {
     const queue = this.#queue ?? throwRedisError('ERR EXEC without MULTI');
     const watched = [...this.#watched];
-    const [hasRejectedCommand, isWatchInvalid] = [this.#hasRejectedCommand, this.#isWatchInvalid];
+    const hasRejectedCommand = this.#hasRejectedCommand;
+    const isWatchInvalid = this.#isWatchInvalid;
     const { resp3, caller } = session;
-    // The nil reply, in RESP3 or RESP2.
-    const abortedReply = resp3 ? '_\r\n' : '*-1\r\n';
     this.discard();
     if (hasRejectedCommand) throwRedisError('EXECABORT Transaction discarded because of previous errors.');
-    if (isWatchInvalid) return abortedReply;
+    if (isWatchInvalid) return nilArray(resp3);
     // An empty transaction must not reach the log: EXEC does not count toward the user's rate limit, so a client could
     // flood the log for free.
     if (queue.length === 0 && watched.length === 0) return array([]);
@@ -230,7 +232,7 @@ export class RedisTransaction {
       ifUnchanged: true,
       aclScope: caller?.aclScope,
     });
-    if (result.hasWatchedKeyChanged) return abortedReply;
+    if (result.hasWatchedKeyChanged) return nilArray(resp3);
     const allReplies = result.replies();
     // Reversed, so that `pop` returns them in order.
     const replicatedReplies = positions.map((position) => allReplies[position]).reverse();
