@@ -139,12 +139,18 @@ export class JournalApplier {
     this.#running = null;
   }
 
+  get #isPausedForSnapshot(): boolean {
+    return this.#activeSnapshot !== null && this.#machine.concurrentSnapshot !== true;
+  }
+
   async #applyNewBatches(): Promise<void> {
     for await (const page of this.#journalStore.batches(this.#applied.position)) {
       for (const { position, batch } of page) {
-        // The queries that wait for the earlier batches of this page must not wait for the snapshot too.
-        if (this.#activeSnapshot !== null) this.events.emit('progress');
-        while (this.#activeSnapshot !== null && this.#machine.concurrentSnapshot !== true) await this.#activeSnapshot;
+        while (this.#isPausedForSnapshot) {
+          // The queries that wait for the earlier batches of this page must not wait for the snapshot too.
+          this.events.emit('progress');
+          await this.#activeSnapshot;
+        }
         if (this.#isStopped) return;
         // A gap means that the next batch was deleted after a snapshot. Make `#run` restore that snapshot.
         if (position !== this.#applied.position + 1) {
@@ -166,8 +172,7 @@ export class JournalApplier {
         'batches are applied in order',
         position,
       );
-      const mayApply = this.#activeSnapshot === null || this.#machine.concurrentSnapshot === true;
-      invariant(mayApply, 'no batch is applied while a snapshot reads the state');
+      invariant(!this.#isPausedForSnapshot, 'no batch is applied while a snapshot reads the state');
     }
     const batch = decodeBatch(bytes);
     this.#currentBatch = {};
