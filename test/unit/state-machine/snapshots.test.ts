@@ -6,12 +6,18 @@
 // `ListStateMachine` appends each command to a list, and any query returns that list. `fixture.open(name)` opens a node
 // on the data directory with that name.
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { Readable } from 'node:stream';
 import { test } from 'node:test';
+import { setImmediate } from 'node:timers/promises';
 import { LocalTransport } from '../../../ts/client/local-transport.js';
 import { KvNode } from '../../../ts/kv/kv-node.js';
+import { JournalApplier } from '../../../ts/state-machine/applier.js';
+import { TimedApplyPacer } from '../../../ts/state-machine/apply-pacer.js';
+import { BatchWriter } from '../../../ts/state-machine/batch.js';
 import { JournalStore } from '../../../ts/state-machine/journal-store.js';
 import { packChunks, unpackPieces } from '../../../ts/state-machine/snapshot-framing.js';
+import { VirtualClock } from '../../support/client/virtual-clock.js';
 import { fc } from '../../support/fast-check.js';
 import { FAST_OPTIONS, Fixture, threePeers } from '../../support/state-machine/fixture.js';
 import { createGate, ListStateMachine } from '../../support/state-machine/state-machines.js';
@@ -63,6 +69,37 @@ test('commands are applied during a concurrent snapshot, and are not included in
   await snapshotDone;
   await node.close();
   assert.deepEqual(await (await fixture.open('a')).query(null), ['before', 'during']);
+});
+
+test('a snapshot that begins within a page of batches does not delay queries for the earlier ones', async () => {
+  await using fixture = new Fixture();
+  await using kvNode = await KvNode.open({ dir: fixture.dir('a'), kind: 'stateMachine', ...FAST_OPTIONS });
+  await using journalStore = new JournalStore({ transport: new LocalTransport(kvNode.service), ...FAST_OPTIONS });
+  const writer = new BatchWriter();
+  for (const [sequence, command] of ['a', 'b'].entries()) {
+    writer.add(command, command.length);
+    await journalStore.add(writer.finish(/* proposerId */ 1, sequence), {});
+  }
+  assert.equal(await journalStore.lastPosition({}), 2);
+
+  const slow = new SlowSnapshotStateMachine();
+  const clock = new VirtualClock();
+  const applier = new JournalApplier(slow, journalStore, clock, new TimedApplyPacer(clock));
+  // Waiting queries are resumed only by this event.
+  const reportedPositions: number[] = [];
+  applier.events.on('progress', () => reportedPositions.push(applier.applied.position));
+  const snapshot = new Promise((resolve) => {
+    applier.events.once('results', () => resolve(applier.captureSnapshot((pieces) => Readable.from(pieces).toArray())));
+  });
+  applier.wake();
+  await slow.snapshotStarted.opened;
+  await setImmediate();
+  assert.equal(reportedPositions.at(-1), 1);
+
+  slow.resume.open();
+  await once(applier.events, 'caughtUp');
+  assert.deepEqual(await snapshot, ['a']);
+  assert.deepEqual(slow.items, ['a', 'b']);
 });
 
 test('a snapshot that newer snapshots have superseded is discarded, and its replica catches up', async () => {
