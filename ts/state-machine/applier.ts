@@ -39,7 +39,7 @@ export class JournalApplier {
   readonly events = new EventEmitter<ApplierEvents>();
   /** The total time of the calls of `apply`. */
   applyMs = 0;
-  readonly #machine: StateMachine;
+  readonly #stateMachine: StateMachine;
   readonly #journalStore: JournalStore;
   readonly #clock: Clock;
   readonly #pacer: ApplyPacer;
@@ -56,8 +56,8 @@ export class JournalApplier {
   /** Settles when the snapshot in progress has been read from the state machine. Null if there is none. */
   #activeSnapshot: Promise<unknown> | null = null;
 
-  constructor(machine: StateMachine, journalStore: JournalStore, clock: Clock, pacer: ApplyPacer) {
-    this.#machine = machine;
+  constructor(stateMachine: StateMachine, journalStore: JournalStore, clock: Clock, pacer: ApplyPacer) {
+    this.#stateMachine = stateMachine;
     this.#journalStore = journalStore;
     this.#clock = clock;
     this.#pacer = pacer;
@@ -113,7 +113,7 @@ export class JournalApplier {
     if (!this.hasApplied(0))
       throw new EraftError('ERAFT_UNAVAILABLE', 'cannot take a snapshot while this node is catching up. Retry later');
     invariant(this.#currentBatch === null && this.#activeSnapshot === null, 'snapshots begin singly, between batches');
-    const pieces = snapshotChecked(this.#machine);
+    const pieces = snapshotChecked(this.#stateMachine);
     // Strings are immutable, so no later command can change a copy of the array.
     if (isArrayOfStrings(pieces)) return await consume([...pieces], this.#applied);
     const consumed = consume(this.#untilStopped(pieces), this.#applied);
@@ -140,7 +140,7 @@ export class JournalApplier {
   }
 
   get #isPausedForSnapshot(): boolean {
-    return this.#activeSnapshot !== null && this.#machine.concurrentSnapshot !== true;
+    return this.#activeSnapshot !== null && this.#stateMachine.concurrentSnapshot !== true;
   }
 
   async #applyNewBatches(): Promise<void> {
@@ -200,7 +200,7 @@ export class JournalApplier {
       const firstPosition = this.#applied.commandCount + results.length + 1;
       const startedAt = this.#clock.now();
       try {
-        results.push(...applyChecked(this.#machine, commands.slice(results.length, end), firstPosition));
+        results.push(...applyChecked(this.#stateMachine, commands.slice(results.length, end), firstPosition));
       } catch (cause) {
         throw cannotApplyError(`apply commands ${firstPosition} to ${firstPosition + count - 1}`, cause);
       }
@@ -231,22 +231,20 @@ export class JournalApplier {
   async #loadSnapshot(snapshot: JournalSnapshot): Promise<void> {
     let firstError: unknown;
     let hasReadAll = false;
-    const unpacked = unpackPieces(
-      (async function* (chunks) {
-        try {
-          yield* chunks;
-        } catch (error) {
-          firstError = error;
-          throw error;
-        }
-      })(this.#journalStore.chunks(snapshot)),
-      snapshot.bytes,
-    );
+    async function* recordingError(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+      try {
+        yield* chunks;
+      } catch (error) {
+        firstError = error;
+        throw error;
+      }
+    }
+    const unpacked = unpackPieces(recordingError(this.#journalStore.chunks(snapshot)), snapshot.bytes);
     const pieces = this.#untilStopped(unpacked, () => {
       hasReadAll = true;
     });
     try {
-      await this.#machine.restore(pieces);
+      await this.#stateMachine.restore(pieces);
       await pieces.next();
       if (!hasReadAll) throw new TypeError('restore returned before it had read all snapshot pieces');
     } catch (cause) {

@@ -71,7 +71,8 @@ export class JournalStore extends KeyValueClient {
    * @throws ERAFT_SNAPSHOT_LOST if a newer snapshot has replaced it.
    */
   async *chunks({ id, bytes }: JournalSnapshot): AsyncGenerator<Uint8Array> {
-    let [nextChunk, bytesRead] = [0, 0];
+    let nextChunk = 0;
+    let bytesRead = 0;
     // A scan reads from a pinned RocksDB view (`snapshot: true`), which expires with ERAFT_SNAPSHOT_LOST if the
     // consumer is slow. Chunks are immutable, so resume with a new scan for as long as each scan makes progress.
     for (let scanStart = -1; scanStart < nextChunk && bytesRead < bytes; ) {
@@ -80,7 +81,8 @@ export class JournalStore extends KeyValueClient {
         const range = { gte: encodeKey('c', id, scanStart), lt: encodeKey('c', id + 1) };
         for await (const { key, value } of this.scan({ ...range, snapshot: true, ...LOCAL_READ })) {
           if (!encodeKey('c', id, nextChunk).equals(key)) break;
-          [nextChunk, bytesRead] = [nextChunk + 1, bytesRead + value.length];
+          nextChunk += 1;
+          bytesRead += value.length;
           yield value;
         }
       } catch (error) {
@@ -104,11 +106,11 @@ export class JournalStore extends KeyValueClient {
   }
 
   putChunk(id: number, chunkIndex: number, chunk: Uint8Array): Promise<void> {
-    return this.#writeIfCurrentSnapshot(id, { put: encodeKey('c', id, chunkIndex), value: chunk });
+    return this.#writeUnlessFenced(id, { put: encodeKey('c', id, chunkIndex), value: chunk });
   }
 
   setCurrentSnapshot(snapshot: JournalSnapshot): Promise<void> {
-    return this.#writeIfCurrentSnapshot(snapshot.id, { put: 'h', value: JSON.stringify(snapshot) });
+    return this.#writeUnlessFenced(snapshot.id, { put: 'h', value: JSON.stringify(snapshot) });
   }
 
   /** Deletes the chunks of the snapshots whose ids are in [first, end). */
@@ -122,7 +124,7 @@ export class JournalStore extends KeyValueClient {
     return this.#deleteInSteps(encodeKey('j', 0), encodeKey('j', position), journalBytes / (position + 1));
   }
 
-  async #writeIfCurrentSnapshot(id: number, operation: Operation): Promise<void> {
+  async #writeUnlessFenced(id: number, operation: Operation): Promise<void> {
     const { ok } = await this.transact([operation], { ...INTERNAL_CALL, when: [{ key: 'w', revision: id }] });
     if (!ok)
       throw new EraftError('ERAFT_SNAPSHOT_LOST', 'the snapshot was aborted because another node started a newer one');

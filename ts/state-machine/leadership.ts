@@ -65,12 +65,12 @@ export class AnnouncedLeadership {
     this.#term = term;
     if (role === 'leader' && this.#elected === undefined) {
       this.#elected = { ended: new AbortController(), hasCaughtUp: false };
-      void this.#announceWhenCurrent(this.#elected);
+      void this.#announceWhenCaughtUp(this.#elected);
     }
     this.#announce();
   }
 
-  async #announceWhenCurrent(elected: LeaderTerm): Promise<void> {
+  async #announceWhenCaughtUp(elected: LeaderTerm): Promise<void> {
     try {
       await this.#catchUp(elected.ended.signal);
       elected.hasCaughtUp = true;
@@ -78,7 +78,7 @@ export class AnnouncedLeadership {
     } catch (error) {
       // Any other error means that the node has stopped.
       if (elected === this.#elected && EraftError.is(error) && error.retryable)
-        this.#clock.after(RETRY_MS, () => void this.#announceWhenCurrent(elected));
+        this.#clock.after(RETRY_MS, () => void this.#announceWhenCaughtUp(elected));
     }
   }
 

@@ -64,7 +64,7 @@ const CHUNK_BYTES = 256 * KiB;
 /** The largest range that `randomInt` supports. */
 const RANDOM_RANGE = 2 ** 48 - 1;
 /** The state machines that were already opened. Reopening one would apply its commands a second time. */
-const openedMachines = new WeakSet<StateMachine>();
+const openedStateMachines = new WeakSet<StateMachine>();
 
 /**
  * One node of a cluster that replicates your own {@link StateMachine}. Every node applies the same commands in the same
@@ -150,13 +150,13 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
     validateOptions(options);
     const { stateMachine, snapshotAfterBytes: _, ...nodeOptions } = options;
     const timeoutMs = validateTimeout(options.timeoutMs, CALL_DEFAULTS.timeoutMs);
-    if (openedMachines.has(stateMachine))
+    if (openedStateMachines.has(stateMachine))
       throw new TypeError('this stateMachine instance was already opened. Create a new instance');
     const kvNodeOptions = { ...toKvNodeOptions(nodeOptions), kind: 'stateMachine' } as const;
     const opening = import('../kv/kv-node.js').then(({ KvNode }) => KvNode.open(kvNodeOptions));
-    openedMachines.add(stateMachine);
+    openedStateMachines.add(stateMachine);
     const node = await keepAliveUntil(opening).catch((error: unknown) => {
-      openedMachines.delete(stateMachine);
+      openedStateMachines.delete(stateMachine);
       throw error;
     });
     const instance = new ReplicatedStateMachine<Result, Query, QueryResult>(node, options, timeoutMs);

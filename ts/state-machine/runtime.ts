@@ -177,7 +177,10 @@ export class StateMachineRuntime {
   #waitAtMost(timeoutMs: number, event: Promise<unknown>): Promise<void> {
     return new Promise((resolve) => {
       const timer = this.#options.keepAliveClock.after(timeoutMs, resolve);
-      void event.then(() => resolve(timer.cancel()));
+      void event.then(() => {
+        timer.cancel();
+        resolve();
+      });
     });
   }
 
@@ -194,7 +197,8 @@ export class StateMachineRuntime {
         'ERAFT_OVERLOADED',
         `${this.#calls.size} calls are pending; the limit is ${CALLS_MAX}. Retry later`,
       );
-    const [timeoutMs, signal] = [validateTimeout(options?.timeoutMs, this.#options.timeoutMs), validateSignal(options)];
+    const timeoutMs = validateTimeout(options?.timeoutMs, this.#options.timeoutMs);
+    const signal = validateSignal(options);
     const deadline = this.#options.clock.now() + timeoutMs;
     const isStale = resolveReadMode(options).consistency === CONSISTENCY.stale;
     // A stale read waits for position 0, that is, only until the state is valid.

@@ -120,7 +120,8 @@ export class Snapshotter {
 
   /** Deletes all but the current snapshot and the batches after it. Adds no data, so that it works on full disks. */
   async #freeSpace(): Promise<void> {
-    const [journalStore, { chunkBytes }] = [this.#journalStore, this.#options];
+    const journalStore = this.#journalStore;
+    const { chunkBytes } = this.#options;
     const endId = await journalStore.abortSnapshots();
     const current = await journalStore.readCurrentSnapshot('linearizable');
     if (current.id > 0) await journalStore.dropChunks(0, current.id, chunkBytes);
@@ -129,7 +130,8 @@ export class Snapshotter {
   }
 
   async #takeSnapshot(isNeeded: () => boolean): Promise<void> {
-    const [journalStore, applier, chunkBytes] = [this.#journalStore, this.#applier, this.#options.chunkBytes];
+    const journalStore = this.#journalStore;
+    const { chunkBytes } = this.#options;
     this.#currentSnapshot = await journalStore.readCurrentSnapshot('linearizable');
     if (!isNeeded()) return;
     // During the replay after a restart, state on disk has more commands than `applier.applied` says. Another node that
@@ -141,7 +143,7 @@ export class Snapshotter {
     // Read again: `beginSnapshot` has fenced off earlier snapshots, so none of them can still become current.
     const previous = await journalStore.readCurrentSnapshot('linearizable');
     await journalStore.dropChunks(previous.id + 1, id, chunkBytes); // left over from incomplete snapshots
-    if (applier.applied.position <= previous.position) return;
+    if (this.#applier.applied.position <= previous.position) return;
     const { point, bytes, writes } = await this.#capture(async (chunks, point) => ({
       point,
       ...(await this.#writeChunks(id, chunks, reserveBytesMax)),
@@ -216,7 +218,8 @@ export class Snapshotter {
   ): Promise<{ bytes: number; writes: Promise<void>[] }> {
     const writes: Promise<void>[] = [];
     let failedWrite: Promise<void> | undefined;
-    let [count, bytes] = [0, 0];
+    let count = 0;
+    let bytes = 0;
     for await (const chunk of chunks) {
       // Awaiting a failed write throws its error.
       if (failedWrite !== undefined) await failedWrite;

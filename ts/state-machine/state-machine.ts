@@ -97,40 +97,40 @@ export interface QueryOptions extends CallOptions {
   consistency?: 'linearizable' | 'stale';
 }
 
-/** @throws TypeError if `machine` does not implement `StateMachine`. */
-export function assertStateMachine(machine: Partial<StateMachine> | undefined): void {
-  if (typeof machine === 'function')
+/** @throws TypeError if `stateMachine` does not implement `StateMachine`. */
+export function assertStateMachine(stateMachine: Partial<StateMachine> | undefined): void {
+  if (typeof stateMachine === 'function')
     throw new TypeError('stateMachine must be an instance, not a class. Did you forget `new`?');
   for (const name of ['apply', 'query', 'snapshot', 'restore'] as const) {
-    if (typeof machine?.[name] !== 'function')
+    if (typeof stateMachine?.[name] !== 'function')
       throw new TypeError(`stateMachine must be an object with apply, query, snapshot and restore: ${name} is missing`);
   }
 }
 
 /**
- * Calls `machine.apply`, and passes on any error that it throws.
+ * Calls `stateMachine.apply`, and passes on any error that it throws.
  *
  * @throws TypeError if it does not return one result per command.
  */
 export function applyChecked(
-  machine: StateMachine,
+  stateMachine: StateMachine,
   commands: readonly Uint8Array[],
   firstPosition: number,
 ): readonly unknown[] {
   const { length } = commands;
-  const results = machine.apply(commands, firstPosition);
+  const results = stateMachine.apply(commands, firstPosition);
   if (Array.isArray(results) && results.length === length) return results;
   Promise.resolve(results).catch(() => undefined); // avoid an unhandled rejection if `apply` is async
   throw new TypeError(`apply must synchronously return an array with one result per command (expected ${length})`);
 }
 
 /**
- * Calls `machine.snapshot`, and passes on any error that it throws.
+ * Calls `stateMachine.snapshot`, and passes on any error that it throws.
  *
  * @throws TypeError unless it returns an iterable of pieces.
  */
-export function snapshotChecked(machine: StateMachine): Iterable<Bytes> | AsyncIterable<Bytes> {
-  const pieces = machine.snapshot();
+export function snapshotChecked(stateMachine: StateMachine): Iterable<Bytes> | AsyncIterable<Bytes> {
+  const pieces = stateMachine.snapshot();
   if (!(Symbol.iterator in Object(pieces) || Symbol.asyncIterator in Object(pieces))) {
     Promise.resolve(pieces).catch(() => undefined); // avoid an unhandled rejection if `snapshot` is async
     throw new TypeError('snapshot must return an iterable of pieces. To use await, declare it as async *snapshot()');
