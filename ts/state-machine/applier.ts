@@ -45,7 +45,7 @@ export class JournalApplier {
   readonly #pacer: ApplyPacer;
   /** The end of the last batch that is completely applied. */
   #applied: JournalPoint = NO_SNAPSHOT;
-  /** The batch after `#applied`, while it is being applied. */
+  /** Non-null while the batch after `#applied` is being applied. `onEnd` begins a snapshot that waits for it. */
   #currentBatch: { onEnd?: () => void } | null = null;
   #isStateValid = false;
   #isStopped = false;
@@ -87,6 +87,7 @@ export class JournalApplier {
     await Promise.all([this.#running, this.#activeSnapshot]);
   }
 
+  /** Yields `pieces`, but throws once the applier is stopped. Calls `onEnd` if all were read. */
   async *#untilStopped<T>(pieces: Iterable<T> | AsyncIterable<T>, onEnd?: () => void): AsyncGenerator<T> {
     for await (const piece of pieces) {
       if (this.#isStopped) throw new EraftError('ERAFT_CLOSED', 'the replicated state machine has stopped');
@@ -245,6 +246,7 @@ export class JournalApplier {
     });
     try {
       await this.#stateMachine.restore(pieces);
+      // `restore` may have read the last piece without reaching the end of the stream.
       await pieces.next();
       if (!hasReadAll) throw new TypeError('restore returned before it had read all snapshot pieces');
     } catch (cause) {

@@ -3,7 +3,7 @@ import type { Clock } from '../base/clock.js';
 
 /** The time that `apply` may take between two yields. */
 const SLICE_MS = 10;
-/** The target for a call if even one command is slow. */
+/** The longest duration for which a call is sized, however high its fixed cost is. */
 const CALL_MS_MAX = 250;
 /** The cost of a command is known only afterwards, so this bounds the first call after the commands get slower. */
 const CALL_COMMANDS_MAX = 64;
@@ -19,7 +19,10 @@ export interface ApplyPacer {
 export class TimedApplyPacer implements ApplyPacer {
   readonly #clock: Clock;
   #callSize = 1;
-  /** An upper bound on the cost that every call has, such as an fsync: the shortest since the last with one command. */
+  /**
+   * An upper bound on the cost that every call has, such as an fsync. It is the duration of the last call with a single
+   * command, or of a shorter call since.
+   */
   #fixedMs = 0;
   #msSinceYield = 0;
 
@@ -35,6 +38,7 @@ export class TimedApplyPacer implements ApplyPacer {
     this.#fixedMs = commandCount === 1 ? elapsedMs : Math.min(this.#fixedMs, elapsedMs);
     // A target below the fixed cost would reduce all calls to one command.
     const targetMs = Math.min(Math.max(SLICE_MS, 2 * this.#fixedMs), CALL_MS_MAX);
+    // This is infinite if the call took no measurable time, and the size then doubles.
     const fitting = Math.round((commandCount * targetMs) / elapsedMs);
     this.#callSize = Math.max(1, Math.min(fitting, 2 * this.#callSize, CALL_COMMANDS_MAX));
     this.#msSinceYield += elapsedMs;

@@ -24,6 +24,7 @@ export class AnnouncedLeadership {
   readonly #clock: Clock;
   readonly #catchUp: (signal: AbortSignal) => Promise<void>;
   #term = 0;
+  /** Set by `stop`. It replaces Raft's role from then on. */
   #roleSinceStop: NodeRole | undefined;
   /** Present while Raft's role is leader. */
   #elected: LeaderTerm | undefined;
@@ -38,6 +39,7 @@ export class AnnouncedLeadership {
     this.#onState(node.service.role, node.metrics().term);
   }
 
+  /** Whether this node has won an election, but has not caught up yet. */
   get isPending(): boolean {
     return this.#node.service.role === 'leader' && !this.#elected?.hasCaughtUp;
   }
@@ -54,7 +56,8 @@ export class AnnouncedLeadership {
   /** Ends the application's leadership, even if Raft finds no successor. */
   stop(role: 'follower' | 'failed'): void {
     this.#roleSinceStop ??= role;
-    queueMicrotask(() => this.#announce()); // A listener may call `close`.
+    // A listener may have called `close`, and the other listeners must receive the earlier event first.
+    queueMicrotask(() => this.#announce());
   }
 
   #onState(role: NodeRole, term: number): void {

@@ -27,7 +27,7 @@ export interface ReplicatedStateMachineOptions<Result = unknown, Query = unknown
    * instead of `id` and `peers` while `dir` is empty, and requires `peerListen`.
    */
   readonly join?: string | readonly string[] | undefined;
-  /** Certificates that encrypt and authenticate the connections between nodes. See docs/how-to/deploy/certificates.md. */
+  /** Certificates that encrypt and authenticate connections between nodes. See docs/how-to/deploy/certificates.md. */
   readonly tls?: NodeOptions['tls'];
   /** Allows listening for peers on a non-loopback address without TLS. Default: false. */
   readonly insecure?: boolean | undefined;

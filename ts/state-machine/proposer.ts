@@ -117,6 +117,7 @@ export class JournalProposer {
       throw new EraftError('ERAFT_OUTCOME_UNKNOWN', `the command was applied, but its result is lost: ${reason}`);
     } catch (error) {
       const reason = withDiskFullAdvice(error, batch);
+      // Resolving with a rejected promise saves keeping a `reject` function for each command.
       for (const resolve of this.#takeResolvers(sequence)) resolve(Promise.reject(reason));
     }
   }

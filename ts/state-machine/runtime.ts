@@ -232,6 +232,7 @@ export class StateMachineRuntime {
   }
 }
 
+/** Returns the share of the disk reserve that a write may use on full disks, from 0 to 1. */
 function reserveShareOf({ kind, value }: DecodedCommand): number {
   // Every other write belongs to a snapshot, whose size the `Snapshotter` limits.
   if (kind !== COMMAND.journal) return 1;
