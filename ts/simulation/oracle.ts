@@ -4,7 +4,7 @@ import { errorMessage } from '../base/errors.js';
 import { applyChecked, type StateMachine, snapshotChecked } from '../state-machine/state-machine.js';
 import type { SimulationCheck } from './failure.js';
 import { abbreviate, digestOf, formatValue } from './format.js';
-import type { MachineHost } from './machine-host.js';
+import type { StateMachineHost } from './state-machine-host.js';
 import { COMMAND_ID_BYTES, type SimulationSettings } from './options.js';
 import { Prng } from './prng.js';
 import { runShifted } from './shifted-clocks.js';
@@ -14,22 +14,22 @@ const REPLAYED_COMMANDS = 64;
 const CLOCK_STEP_MS_MAX = 86_400_000;
 const YEAR_MS = 365 * 86_400_000;
 
-/** An instance of the application's state machine (*machine* for short), with what the oracle knows about it. */
-export interface TrackedMachine {
-  /** How failure messages refer to it, such as "a new machine". */
+/** An instance of the application's state machine, with what the oracle knows about it. */
+export interface TrackedInstance {
+  /** How failure messages refer to it, such as "a new instance". */
   readonly name: string;
-  readonly machine: StateMachine;
+  readonly instance: StateMachine;
   /** The number of commands that its state includes. */
   appliedCount: number;
   /** True once it has been restored from a snapshot. Its failures are then attributed to the `snapshot` check. */
   isRestored: boolean;
   /** The most commands that it may have kept on disk from before its start. It is not compared during their replay. */
   keptCount: number;
-  /** Calls the machine's code with its own clock. */
+  /** Calls the instance's code with its own clock. */
   run<T>(call: () => T): T;
 }
 
-/** A command with its formatted result on the reference machine. */
+/** A command with its formatted result on the reference instance. */
 interface AppliedCommand {
   readonly id: number;
   readonly bytes: Uint8Array;
@@ -43,9 +43,9 @@ interface AppliedCommand {
 export class Oracle {
   readonly #world: World;
   readonly #settings: SimulationSettings;
-  readonly #reference: TrackedMachine;
-  readonly #referenceHost: MachineHost;
-  readonly createHost: () => MachineHost;
+  readonly #reference: TrackedInstance;
+  readonly #referenceHost: StateMachineHost;
+  readonly createHost: () => StateMachineHost;
   readonly #clockPrng: Prng;
   #clockDirection = 1;
   readonly #history: AppliedCommand[] = [];
@@ -53,13 +53,13 @@ export class Oracle {
   readonly #states = new Map<number, string>();
   readonly #commandOutcomes = new Map<number, 'applied' | 'refused'>();
 
-  constructor(world: World, settings: SimulationSettings, createHost: () => MachineHost) {
+  constructor(world: World, settings: SimulationSettings, createHost: () => StateMachineHost) {
     this.#world = world;
     this.#settings = settings;
     this.createHost = createHost;
     this.#clockPrng = new Prng(settings.seed, 'clocks');
     this.#referenceHost = createHost();
-    this.#reference = this.createMachine(/* name in failure messages */ 'a machine', this.#referenceHost);
+    this.#reference = this.startInstance(/* name in failure messages */ 'an instance', this.#referenceHost);
   }
 
   /** The number of commands that the most advanced replica has applied. */
@@ -67,8 +67,8 @@ export class Oracle {
     return this.#reference.appliedCount;
   }
 
-  createMachine(name: string, host = this.createHost()): TrackedMachine {
-    // The directions alternate, so that any deadline near the real time has passed on some machines only.
+  startInstance(name: string, host = this.createHost()): TrackedInstance {
+    // The directions alternate, so that any deadline near the real time has passed on some instances only.
     this.#clockDirection *= -1;
     let offsetMs = this.#clockDirection * Math.round(this.#clockPrng.between(10, 50) * YEAR_MS);
     const run = <T>(call: () => T): T => {
@@ -77,10 +77,10 @@ export class Oracle {
       return runShifted(offsetMs, call);
     };
     const keptCount = host.usesDir ? this.#history.length : 0;
-    const machine = run(() => host.start(this.#settings));
-    if (machine === this.#reference?.machine)
+    const instance = run(() => host.start(this.#settings));
+    if (instance === this.#reference?.instance)
       throw new TypeError('stateMachine must return a new instance on every call');
-    return { name, machine, appliedCount: 0, isRestored: false, keptCount, run };
+    return { name, instance, appliedCount: 0, isRestored: false, keptCount, run };
   }
 
   /**
@@ -93,8 +93,8 @@ export class Oracle {
     this.#commandOutcomes.set(id, outcome);
   }
 
-  /** Applies id-prefixed commands to one machine, and compares the results with the reference. Returns the ids. */
-  apply(tracked: TrackedMachine, batch: readonly Uint8Array[], firstPosition: number): number[] {
+  /** Applies id-prefixed commands to one instance, and compares the results with the reference. Returns the ids. */
+  apply(tracked: TrackedInstance, batch: readonly Uint8Array[], firstPosition: number): number[] {
     const { name, appliedCount } = tracked;
     const ids = batch.map((command) => Buffer.from(command).readUInt32LE());
     for (const command of batch.slice(this.appliedCount - appliedCount)) this.#applyToReference(command);
@@ -128,11 +128,11 @@ export class Oracle {
    * Checks the application's `invariant`. If the application has also supplied `state`, a function that extracts the
    * data to compare, checks that the data equals the reference's after the same number of commands.
    */
-  checkState(tracked: TrackedMachine): void {
+  checkState(tracked: TrackedInstance): void {
     const { invariant, state } = this.#settings;
-    const { name, machine, appliedCount } = tracked;
+    const { name, instance, appliedCount } = tracked;
     try {
-      const verdict: unknown = invariant?.(machine);
+      const verdict: unknown = invariant?.(instance);
       if (verdict === false) throw new Error('it returned false');
       if (verdict instanceof Promise) {
         verdict.catch(() => undefined);
@@ -143,13 +143,13 @@ export class Oracle {
       this.#world.fail(tracked.isRestored ? 'snapshot' : 'invariant', message, cause);
     }
     if (state === undefined || appliedCount < tracked.keptCount) return;
-    const actual = formatValue(this.#callOrFail(tracked, 'state', () => state(machine)));
+    const actual = formatValue(this.#callOrFail(tracked, 'state', () => state(instance)));
     if (tracked === this.#reference) this.#states.set(appliedCount, abbreviate(actual));
     else if (abbreviate(actual) !== this.#states.get(appliedCount))
       this.#failMismatch(tracked, 'state', abbreviate(actual), this.#states.get(appliedCount));
   }
 
-  checkQuery(tracked: TrackedMachine, query: unknown): void {
+  checkQuery(tracked: TrackedInstance, query: unknown): void {
     const actual = formatQueryResult(tracked, query);
     // The reference can answer only for the latest state, so a lagging replica's result is not compared. Its query is
     // run anyway, so that any side effect shows up in later state checks.
@@ -158,15 +158,15 @@ export class Oracle {
     if (actual !== expected) this.#failMismatch(tracked, `result for query ${formatValue(query)}`, actual, expected);
   }
 
-  async restore(tracked: TrackedMachine, pieces: AsyncIterable<Uint8Array>): Promise<void> {
+  async restore(tracked: TrackedInstance, pieces: AsyncIterable<Uint8Array>): Promise<void> {
     tracked.isRestored = true;
-    await tracked.run(() => tracked.machine.restore(pieces));
+    await tracked.run(() => tracked.instance.restore(pieces));
     tracked.keptCount = 0;
   }
 
   /** Checks that all replicas end in the reference's state, and that `restore` fully replaces any existing state. */
-  async checkFinalState(machines: readonly TrackedMachine[]): Promise<void> {
-    for (const tracked of machines) {
+  async checkFinalState(instances: readonly TrackedInstance[]): Promise<void> {
+    for (const tracked of instances) {
       if (tracked.appliedCount !== this.appliedCount)
         this.#world.fail(
           'consistency',
@@ -174,9 +174,9 @@ export class Oracle {
         );
       await this.#checkSameState(tracked, this.#reference);
     }
-    const restoreTarget = this.createMachine(/* name in failure messages */ 'a machine');
+    const restoreTarget = this.startInstance(/* name in failure messages */ 'an instance');
     // Restore the full state and then the initial state into the same instance, which must forget the former.
-    for (const source of [this.#reference, this.createMachine('a new machine')]) {
+    for (const source of [this.#reference, this.startInstance('a new instance')]) {
       const pieces = streamOf(await source.run(() => this.#snapshotPieces(source)));
       await this.restore(restoreTarget, pieces).catch((cause: unknown) =>
         this.failWithException('snapshot', 'restore', cause),
@@ -188,15 +188,15 @@ export class Oracle {
   }
 
   /**
-   * Restarts a machine without a snapshot, so that a call has both old and new commands. On the nodes, `restore` usually
+   * Restarts an instance without a snapshot, so that a call has both old and new commands. On the nodes, `restore` usually
    * hides how they are skipped.
    */
   async #checkReplay(): Promise<void> {
     const host = this.createHost();
     const commands = this.#history.slice(0, REPLAYED_COMMANDS).map(({ bytes }) => bytes);
-    const unrestarted = this.createMachine('a machine');
+    const unrestarted = this.startInstance('an instance');
     for (let count = 0; count < commands.length; ) {
-      const restarted = this.createMachine('a restarted machine', host);
+      const restarted = this.startInstance('a restarted instance', host);
       // A call with only old commands must not lower the stored position.
       if (count > 0) this.#applyTo(restarted, commands.slice(0, 1));
       count += REPLAYED_COMMANDS / 4;
@@ -210,39 +210,39 @@ export class Oracle {
     this.#world.fail(check, `${methodName} threw: ${errorMessage(cause)}`, cause);
   }
 
-  async #checkSameState(tracked: TrackedMachine, reference: TrackedMachine): Promise<void> {
+  async #checkSameState(tracked: TrackedInstance, reference: TrackedInstance): Promise<void> {
     const [actual, expected] = [await this.#stateOf(tracked), await this.#stateOf(reference)];
     if (actual !== expected) this.#failMismatch(tracked, 'state', actual, expected);
   }
 
-  async #stateOf(tracked: TrackedMachine): Promise<string> {
+  async #stateOf(tracked: TrackedInstance): Promise<string> {
     const { state } = this.#settings;
-    if (state !== undefined) return formatValue(state(tracked.machine));
+    if (state !== undefined) return formatValue(state(tracked.instance));
     const bytes = Buffer.concat(await tracked.run(() => this.#snapshotPieces(tracked)));
     return `a snapshot of ${bytes.length} bytes, ${digestOf(bytes)}: ${previewBytes(bytes)}`;
   }
 
-  async #snapshotPieces({ machine }: TrackedMachine): Promise<Uint8Array[]> {
+  async #snapshotPieces({ instance }: TrackedInstance): Promise<Uint8Array[]> {
     const pieces: Uint8Array[] = [];
     try {
-      for await (const piece of snapshotChecked(machine)) pieces.push(copyBytes(piece));
+      for await (const piece of snapshotChecked(instance)) pieces.push(copyBytes(piece));
     } catch (cause) {
       this.failWithException(/* check */ 'snapshot', /* methodName */ 'snapshot', cause);
     }
     return pieces;
   }
 
-  #applyTo(tracked: TrackedMachine, commands: readonly Uint8Array[]): string[] {
+  #applyTo(tracked: TrackedInstance, commands: readonly Uint8Array[]): string[] {
     const firstPosition = tracked.appliedCount + 1;
     tracked.appliedCount += commands.length;
     const call = `apply([${commands.map(previewBytes).join(', ')}])`;
     const padded = commands.map((command) => copyWithPadding(tracked.name, command));
     return this.#callOrFail(tracked, call, () =>
-      tracked.run(() => applyChecked(tracked.machine, padded, firstPosition)),
+      tracked.run(() => applyChecked(tracked.instance, padded, firstPosition)),
     ).map(formatValue);
   }
 
-  #callOrFail<T>({ isRestored }: TrackedMachine, call: string, run: () => T): T {
+  #callOrFail<T>({ isRestored }: TrackedInstance, call: string, run: () => T): T {
     try {
       return run();
     } catch (cause) {
@@ -251,7 +251,7 @@ export class Oracle {
   }
 
   #failMismatch(
-    { name, appliedCount, isRestored, keptCount }: TrackedMachine,
+    { name, appliedCount, isRestored, keptCount }: TrackedInstance,
     label: string,
     actual: string,
     expected = '',
@@ -269,9 +269,9 @@ export class Oracle {
 /**
  * Runs a query and formats its result. An exception counts as a result, because `query` may throw to reject a query.
  */
-function formatQueryResult({ machine, run }: TrackedMachine, query: unknown): string {
+function formatQueryResult({ instance, run }: TrackedInstance, query: unknown): string {
   try {
-    return formatValue(run(() => machine.query(query)));
+    return formatValue(run(() => instance.query(query)));
   } catch (error) {
     return `throws ${errorMessage(error)}`;
   }
@@ -287,7 +287,7 @@ async function* streamOf(pieces: readonly Uint8Array[]): AsyncGenerator<Uint8Arr
 
 /**
  * Returns a copy of `command` in the middle of a larger buffer, as in production. The padding bytes are derived from
- * the machine's `name` and so differ per replica. A state machine that ignores `byteOffset` therefore diverges and is
+ * the instance's `name` and so differ per replica. A state machine that ignores `byteOffset` therefore diverges and is
  * detected.
  */
 function copyWithPadding(name: string, command: Uint8Array): Uint8Array {

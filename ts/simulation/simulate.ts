@@ -7,7 +7,7 @@
 // The simulator that tests eraft itself is separate (test/simulation), but reuses parts of this module. This module may
 // import ts/state-machine and the layers below it.
 import type { StateMachine } from '../state-machine/state-machine.js';
-import { MachineHost } from './machine-host.js';
+import { StateMachineHost } from './state-machine-host.js';
 import { Nemesis } from './nemesis.js';
 import { resolveSettings, type SimulationOptions, type SimulationReport, type SimulationSettings } from './options.js';
 import { Oracle } from './oracle.js';
@@ -47,9 +47,9 @@ const RECOVERY_TIMEOUT_MS = 120_000;
  */
 export async function simulate<M extends StateMachine>(options: SimulationOptions<M>): Promise<SimulationReport> {
   const settings = resolveSettings(options);
-  const hosts: MachineHost[] = [];
-  const createHost = (): MachineHost => {
-    const host = new MachineHost();
+  const hosts: StateMachineHost[] = [];
+  const createHost = (): StateMachineHost => {
+    const host = new StateMachineHost();
     hosts.push(host);
     return host;
   };
@@ -60,7 +60,7 @@ export async function simulate<M extends StateMachine>(options: SimulationOption
   }
 }
 
-async function runSimulation(settings: SimulationSettings, createHost: () => MachineHost): Promise<SimulationReport> {
+async function runSimulation(settings: SimulationSettings, createHost: () => StateMachineHost): Promise<SimulationReport> {
   const { seed, nodes: nodeCount, durationMs, commandBytesMax } = settings;
   const world: World = new World(seed, settings.log);
   const oracle = new Oracle(world, settings, createHost);
@@ -96,7 +96,7 @@ async function runSimulation(settings: SimulationSettings, createHost: () => Mac
     // Virtual time stops during the final check, because the application's snapshot code may be asynchronous. The check
     // receives the state machine of each node that is running.
     await world.runInRealTime(() =>
-      oracle.checkFinalState([...nodes].flatMap(({ process }) => process?.trackedMachine ?? [])),
+      oracle.checkFinalState([...nodes].flatMap(({ process }) => process?.tracked ?? [])),
     );
   }
 
@@ -110,7 +110,7 @@ async function runSimulation(settings: SimulationSettings, createHost: () => Mac
   }
   const counts = { ...workload.counts, snapshots: 0, restores: 0, transfers: 0 };
   for (const { transfers } of allNodes) counts.transfers += transfers;
-  for (const { snapshots, restores } of allNodes.flatMap((node) => node.machineCounts)) {
+  for (const { snapshots, restores } of allNodes.flatMap((node) => node.snapshotCounts)) {
     counts.snapshots += snapshots;
     counts.restores += restores;
   }

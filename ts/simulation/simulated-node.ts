@@ -8,9 +8,9 @@ import { StateMachineRuntime } from '../state-machine/runtime.js';
 import { CHUNKS_IN_FLIGHT_MAX } from '../state-machine/snapshotter.js';
 import { deleteMemoryDisk, openStorage, type Storage, type StorageOptions } from '../storage/index.js';
 import type { MemoryNetwork } from '../transport/memory-network.js';
-import type { MachineHost } from './machine-host.js';
-import { ObservedMachine } from './observed-machine.js';
-import type { Oracle, TrackedMachine } from './oracle.js';
+import type { StateMachineHost } from './state-machine-host.js';
+import { ObservedStateMachine } from './observed-state-machine.js';
+import type { Oracle, TrackedInstance } from './oracle.js';
 import type { Prng } from './prng.js';
 import { StorageDriver } from './storage-driver.js';
 import { ProcessClock } from './virtual-clock.js';
@@ -31,7 +31,7 @@ interface Process {
   readonly node: KvNode;
   readonly runtime: StateMachineRuntime;
   /** The application's state machine, with the history that the oracle keeps for it. */
-  readonly trackedMachine: TrackedMachine;
+  readonly tracked: TrackedInstance;
 }
 
 /** One simulated node: an in-memory disk that survives crashes, and a process that can be crashed and restarted. */
@@ -44,10 +44,10 @@ export class SimulatedNode {
   /** The number of snapshots that the node's ended processes have installed. */
   transfers = 0;
   /** The counts of the state machine of each process so far. */
-  readonly machineCounts: ObservedMachine['counts'][] = [];
+  readonly snapshotCounts: ObservedStateMachine['counts'][] = [];
   readonly #world: World;
   readonly #oracle: Oracle;
-  readonly #host: MachineHost;
+  readonly #host: StateMachineHost;
   readonly #workload: Workload;
   readonly #bootstrap: BootstrapOptions;
   readonly #commandBytesMax: number;
@@ -86,31 +86,31 @@ export class SimulatedNode {
         openStorage: (storageOptions) => this.#openStorage(storageOptions, clock),
       },
     });
-    const tracked = this.#oracle.createMachine(`node ${this.id}`, this.#host);
-    const stateMachine = new ObservedMachine(world, this.#oracle, tracked, clock);
-    this.machineCounts.push(stateMachine.counts);
+    const tracked = this.#oracle.startInstance(`node ${this.id}`, this.#host);
+    const stateMachine = new ObservedStateMachine(world, this.#oracle, tracked, clock);
+    this.snapshotCounts.push(stateMachine.counts);
     const runtime = new StateMachineRuntime(node, {
       // In production, `keepAliveClock` is for timers that keep the process from exiting. That does not matter here.
       ...{ stateMachine, clock, keepAliveClock: clock, random, pacer: randomPacer(world.prng, clock) },
       ...{ timeoutMs: TIMEOUT_MS, snapshotAfterBytes: 2 * KiB, chunkBytes: SNAPSHOT_CHUNK_BYTES },
       onFailed: (error) => world.spawn(this.#onFailed(error, clock)),
-      onSnapshotFailed: () => undefined, // `ObservedMachine` reports the failures that the application causes
+      onSnapshotFailed: () => undefined, // `ObservedStateMachine` reports the failures that the application causes
     });
     world.trace.recordEvent(`node ${this.id} starts`);
-    this.process = { clock, node, runtime, trackedMachine: tracked };
+    this.process = { clock, node, runtime, tracked };
     // `rebuilt` settles once the state machine is restored from disk. A failure is also reported through `onFailed`.
     runtime.rebuilt.catch(() => undefined);
     this.#checkAnnouncements(this.process);
     this.#workload.start(runtime, clock);
   }
 
-  #checkAnnouncements({ node, runtime, trackedMachine }: Process): void {
+  #checkAnnouncements({ node, runtime, tracked }: Process): void {
     let atElection = { term: 0, appliedCount: 0 };
     node.events.prependListener('state', (role, term) => {
       if (role === 'leader' && term > atElection.term) atElection = { term, appliedCount: this.#oracle.appliedCount };
     });
     const check = async (role: string): Promise<void> => {
-      if (role === 'leader' && trackedMachine.appliedCount < atElection.appliedCount)
+      if (role === 'leader' && tracked.appliedCount < atElection.appliedCount)
         this.#world.fail('consistency', `node ${this.id} was told that it leads before it had applied all commands`);
     };
     runtime.leadership.events.on('state', (role) => this.#world.spawn(check(role)));

@@ -5,9 +5,9 @@ import { assertStateMachine, type StateMachine } from '../state-machine/state-ma
 import type { SimulationSettings } from './options.js';
 
 /** Runs one instance of the application's state machine after another, and keeps their files between them. */
-export class MachineHost {
+export class StateMachineHost {
   #dir: string | undefined;
-  #machine: (StateMachine & Partial<Disposable>) | undefined;
+  #instance: (StateMachine & Partial<Disposable>) | undefined;
 
   get usesDir(): boolean {
     return this.#dir !== undefined;
@@ -19,20 +19,20 @@ export class MachineHost {
       this.#dir ??= mkdtempSync(join(tmpdir(), 'eraft-simulation-'));
       return this.#dir;
     };
-    const machine = settings.stateMachine({
+    const instance = settings.stateMachine({
       get dir() {
         return createDir();
       },
     });
-    assertStateMachine(machine);
-    this.#machine = machine;
-    return machine;
+    assertStateMachine(instance);
+    this.#instance = instance;
+    return instance;
   }
 
   stop(): void {
-    const machine = this.#machine;
-    this.#machine = undefined;
-    machine?.[Symbol.dispose]?.();
+    const instance = this.#instance;
+    this.#instance = undefined;
+    instance?.[Symbol.dispose]?.();
   }
 
   destroy(): void {

@@ -1,7 +1,7 @@
 import { assertBytes, type Bytes } from '../base/bytes.js';
 import { sleep } from '../base/clock.js';
 import { isArrayOfStrings, type StateMachine, snapshotChecked } from '../state-machine/state-machine.js';
-import type { Oracle, TrackedMachine } from './oracle.js';
+import type { Oracle, TrackedInstance } from './oracle.js';
 import type { ProcessClock } from './virtual-clock.js';
 import type { World } from './world.js';
 
@@ -17,9 +17,9 @@ const SNAPSHOT_DELAY_MS_MAX = 40;
  * A snapshot is a stream of byte chunks, called pieces. The wrapper prepends one piece that holds the number of applied
  * commands, and removes it in `restore`.
  */
-export class ObservedMachine implements StateMachine {
+export class ObservedStateMachine implements StateMachine {
   /** The application's instance, with the oracle's bookkeeping for it. */
-  readonly tracked: TrackedMachine;
+  readonly tracked: TrackedInstance;
   /** True if commands may be applied while a snapshot is being written. */
   readonly concurrentSnapshot: boolean;
   readonly counts = { snapshots: 0, restores: 0 };
@@ -27,10 +27,10 @@ export class ObservedMachine implements StateMachine {
   readonly #oracle: Oracle;
   readonly #clock: ProcessClock;
 
-  constructor(world: World, oracle: Oracle, tracked: TrackedMachine, clock: ProcessClock) {
+  constructor(world: World, oracle: Oracle, tracked: TrackedInstance, clock: ProcessClock) {
     this.tracked = tracked;
     this.#clock = clock;
-    this.concurrentSnapshot = this.tracked.machine.concurrentSnapshot === true;
+    this.concurrentSnapshot = this.tracked.instance.concurrentSnapshot === true;
     this.#world = world;
     this.#oracle = oracle;
   }
@@ -52,11 +52,11 @@ export class ObservedMachine implements StateMachine {
   }
 
   snapshot(): string[] | AsyncIterable<Bytes> {
-    const { name, machine, appliedCount, keptCount, run } = this.tracked;
+    const { name, instance, appliedCount, keptCount, run } = this.tracked;
     if (appliedCount < keptCount) this.#world.fail('consistency', `${name} took a snapshot during its replay`);
     this.counts.snapshots += 1;
     try {
-      const pieces = run(() => snapshotChecked(machine));
+      const pieces = run(() => snapshotChecked(instance));
       if (isArrayOfStrings(pieces)) return [String(appliedCount), ...pieces];
       const delayed = this.#delayedPieces(appliedCount, pieces);
       // A generator's body runs in the context of `next`.
@@ -92,7 +92,7 @@ export class ObservedMachine implements StateMachine {
   }
 
   #randomDelay(): Promise<void> {
-    // The process's clock ends with a crash, after which the machine must not touch its files.
+    // The process's clock ends with a crash, after which the instance must not touch its files.
     return sleep(this.#clock, this.#world.prng.between(0, SNAPSHOT_DELAY_MS_MAX));
   }
 }
