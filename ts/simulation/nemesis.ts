@@ -126,7 +126,7 @@ export class Nemesis {
       await this.retryUntilSuccess(({ journalStore }) =>
         journalStore.cluster.replace(victim.id, replacement.id, { force: true }),
       );
-      // a crash fault is about to restart the victim
+      // If a crash fault has stopped the victim, wait for its restart, which must not find the disk deleted.
       while (victim.process === null) await this.#sleepForFaultDuration();
       this.#nodes.delete(victim);
       await victim.destroy();

@@ -1,5 +1,4 @@
-// The fault model for frames between nodes: delay, loss, duplication, reordering, bit flips and clogged (slow) links. A
-// frame consists of a fixed prefix, a *head* with the encoded messages, and a *tail* with log entries or snapshot data.
+// The fault model for frames between nodes: delay, loss, duplication, reordering and clogged (slow) links.
 import { type DeliveryPlan, isRaftFrame } from '../transport/memory-network.js';
 import type { Prng } from './prng.js';
 
@@ -22,8 +21,8 @@ export class NetworkFaults {
   readonly #prng: Prng;
   readonly #clogged = new Map<string, number>(); // extra delay in ms, by link
 
-  constructor(options: NetworkProfile, prng: Prng) {
-    this.#profile = options;
+  constructor(profile: NetworkProfile, prng: Prng) {
+    this.#profile = profile;
     this.#prng = prng;
   }
 

@@ -14,8 +14,8 @@ const SNAPSHOT_DELAY_MS_MAX = 40;
  * Wraps the application's state machine on one simulated node. Every call goes through the oracle, which compares it
  * with a reference instance of that state machine.
  *
- * A snapshot is a stream of byte chunks, called pieces. The wrapper prepends one piece that holds the number of applied
- * commands, and removes it in `restore`.
+ * The oracle must know how many commands a restored state includes. The wrapper therefore puts that number before the
+ * pieces that the application's `snapshot` yields, and removes it in `restore`.
  */
 export class ObservedStateMachine implements StateMachine {
   /** The application's instance, with the oracle's bookkeeping for it. */
@@ -52,26 +52,29 @@ export class ObservedStateMachine implements StateMachine {
   }
 
   snapshot(): string[] | AsyncIterable<Bytes> {
-    const { name, instance, appliedCount, keptCount, run } = this.tracked;
-    if (appliedCount < keptCount) this.#world.fail('consistency', `${name} took a snapshot during its replay`);
+    const { name, instance, appliedCount, onDiskCountMax, withClock } = this.tracked;
+    // After a restart, state on disk is ahead of `appliedCount` until its commands have been replayed. A snapshot would
+    // then include more commands than it claims.
+    if (appliedCount < onDiskCountMax) this.#world.fail('consistency', `${name} took a snapshot during its replay`);
     this.counts.snapshots += 1;
     try {
-      const pieces = run(() => snapshotChecked(instance));
+      const pieces = withClock(() => snapshotChecked(instance));
+      // `apply` does not pause for an array of strings, so the result must remain one to test that case.
       if (isArrayOfStrings(pieces)) return [String(appliedCount), ...pieces];
       const delayed = this.#delayedPieces(appliedCount, pieces);
-      // A generator's body runs in the context of `next`.
-      const iterator = { next: () => run(() => delayed.next()), return: () => delayed.return(undefined) };
+      // If the application's `snapshot` is a generator, its code runs during `next`, which thus needs its clock too.
+      const iterator = { next: () => withClock(() => delayed.next()), return: () => delayed.return(undefined) };
       return { [Symbol.asyncIterator]: () => iterator };
     } catch (cause) {
       this.#oracle.failWithException(/* check */ 'snapshot', /* methodName */ 'snapshot', cause);
     }
   }
 
-  async restore(pieces: AsyncIterable<Uint8Array>): Promise<void> {
+  /** `JournalApplier` passes an iterator, so the application continues after the piece that is read here. */
+  async restore(pieces: AsyncIterableIterator<Uint8Array>): Promise<void> {
     this.counts.restores += 1;
     this.#world.trace.recordEvent(`${this.tracked.name} restores a snapshot`);
-    // Consume the prepended piece. The application then reads the remaining ones from the same stream.
-    const { value } = await pieces[Symbol.asyncIterator]().next();
+    const { value } = await pieces.next();
     this.tracked.appliedCount = Number(Buffer.from(value).toString());
     await this.#randomDelay();
     await this.#oracle.restore(this.tracked, pieces);

@@ -10,7 +10,9 @@ import { Prng } from './prng.js';
 import { runShifted } from './shifted-clocks.js';
 import type { World } from './world.js';
 
+/** The number of commands that `#checkReplay` applies, over four starts. */
 const REPLAYED_COMMANDS = 64;
+/** The most by which an instance's clock jumps between two calls. */
 const CLOCK_STEP_MS_MAX = 86_400_000;
 const YEAR_MS = 365 * 86_400_000;
 
@@ -23,10 +25,13 @@ export interface TrackedInstance {
   appliedCount: number;
   /** True once it has been restored from a snapshot. Its failures are then attributed to the `snapshot` check. */
   isRestored: boolean;
-  /** The most commands that it may have kept on disk from before its start. It is not compared during their replay. */
-  keptCount: number;
-  /** Calls the instance's code with its own clock. */
-  run<T>(call: () => T): T;
+  /**
+   * The most commands that its files may include from before a restart. Its results and state are not compared until it
+   * has replayed that many.
+   */
+  onDiskCountMax: number;
+  /** Runs `call` with the global clocks shifted by this instance's offset (shifted-clocks.ts). */
+  withClock<T>(call: () => T): T;
 }
 
 /** A command with its formatted result on the reference instance. */
@@ -59,7 +64,7 @@ export class Oracle {
     this.createHost = createHost;
     this.#clockPrng = new Prng(settings.seed, 'clocks');
     this.#referenceHost = createHost();
-    this.#reference = this.startInstance(/* name in failure messages */ 'an instance', this.#referenceHost);
+    this.#reference = this.startInstance('an instance', this.#referenceHost);
   }
 
   /** The number of commands that the most advanced replica has applied. */
@@ -67,20 +72,22 @@ export class Oracle {
     return this.#reference.appliedCount;
   }
 
+  /** Starts an instance on `host`, in place of its previous one. Failure messages call it `name`. */
   startInstance(name: string, host = this.createHost()): TrackedInstance {
     // The directions alternate, so that any deadline near the real time has passed on some instances only.
     this.#clockDirection *= -1;
     let offsetMs = this.#clockDirection * Math.round(this.#clockPrng.between(10, 50) * YEAR_MS);
-    const run = <T>(call: () => T): T => {
+    const withClock = <T>(call: () => T): T => {
       // A constant offset would not show in the difference of two readings.
       offsetMs += Math.sign(offsetMs) * this.#clockPrng.below(CLOCK_STEP_MS_MAX);
       return runShifted(offsetMs, call);
     };
-    const keptCount = host.usesDir ? this.#history.length : 0;
-    const instance = run(() => host.start(this.#settings));
+    const onDiskCountMax = host.usesDir ? this.#history.length : 0;
+    const instance = withClock(() => host.start(this.#settings));
+    // `#reference` is undefined while the reference itself is being started.
     if (instance === this.#reference?.instance)
       throw new TypeError('stateMachine must return a new instance on every call');
-    return { name, instance, appliedCount: 0, isRestored: false, keptCount, run };
+    return { name, instance, appliedCount: 0, isRestored: false, onDiskCountMax, withClock };
   }
 
   /**
@@ -109,7 +116,7 @@ export class Oracle {
       batch.map((command) => command.subarray(COMMAND_ID_BYTES)),
     );
     for (const [i, { bytes, result }] of expected.entries()) {
-      if (results[i] !== result && firstPosition + i > tracked.keptCount)
+      if (results[i] !== result && firstPosition + i > tracked.onDiskCountMax)
         this.#failMismatch(tracked, `result for ${previewBytes(bytes)}`, results[i] ?? '', result);
     }
     this.checkState(tracked);
@@ -117,7 +124,8 @@ export class Oracle {
   }
 
   #applyToReference(command: Uint8Array): void {
-    const [id, bytes] = [Buffer.from(command).readUInt32LE(), command.slice(COMMAND_ID_BYTES)];
+    const id = Buffer.from(command).readUInt32LE();
+    const bytes = command.slice(COMMAND_ID_BYTES);
     this.recordOutcome(id, 'applied');
     const [result = ''] = this.#applyTo(this.#reference, [bytes]);
     this.#history.push({ id, bytes, result });
@@ -142,7 +150,7 @@ export class Oracle {
       const message = `${name} violates the invariant after ${appliedCount} commands: ${errorMessage(cause)}`;
       this.#world.fail(tracked.isRestored ? 'snapshot' : 'invariant', message, cause);
     }
-    if (state === undefined || appliedCount < tracked.keptCount) return;
+    if (state === undefined || appliedCount < tracked.onDiskCountMax) return;
     const actual = formatValue(this.#callOrFail(tracked, 'state', () => state(instance)));
     if (tracked === this.#reference) this.#states.set(appliedCount, abbreviate(actual));
     else if (abbreviate(actual) !== this.#states.get(appliedCount))
@@ -160,8 +168,8 @@ export class Oracle {
 
   async restore(tracked: TrackedInstance, pieces: AsyncIterable<Uint8Array>): Promise<void> {
     tracked.isRestored = true;
-    await tracked.run(() => tracked.instance.restore(pieces));
-    tracked.keptCount = 0;
+    await tracked.withClock(() => tracked.instance.restore(pieces));
+    tracked.onDiskCountMax = 0;
   }
 
   /** Checks that all replicas end in the reference's state, and that `restore` fully replaces any existing state. */
@@ -174,10 +182,10 @@ export class Oracle {
         );
       await this.#checkSameState(tracked, this.#reference);
     }
-    const restoreTarget = this.startInstance(/* name in failure messages */ 'an instance');
+    const restoreTarget = this.startInstance('an instance');
     // Restore the full state and then the initial state into the same instance, which must forget the former.
     for (const source of [this.#reference, this.startInstance('a new instance')]) {
-      const pieces = streamOf(await source.run(() => this.#snapshotPieces(source)));
+      const pieces = streamOf(await source.withClock(() => this.#snapshotPieces(source)));
       await this.restore(restoreTarget, pieces).catch((cause: unknown) =>
         this.failWithException('snapshot', 'restore', cause),
       );
@@ -188,8 +196,8 @@ export class Oracle {
   }
 
   /**
-   * Restarts an instance without a snapshot, so that a call has both old and new commands. On the nodes, `restore` usually
-   * hides how they are skipped.
+   * Checks that an instance with state on disk skips the commands that it already has. It is restarted without a
+   * snapshot, because on the nodes `restore` usually replaces that state first.
    */
   async #checkReplay(): Promise<void> {
     const host = this.createHost();
@@ -218,7 +226,7 @@ export class Oracle {
   async #stateOf(tracked: TrackedInstance): Promise<string> {
     const { state } = this.#settings;
     if (state !== undefined) return formatValue(state(tracked.instance));
-    const bytes = Buffer.concat(await tracked.run(() => this.#snapshotPieces(tracked)));
+    const bytes = Buffer.concat(await tracked.withClock(() => this.#snapshotPieces(tracked)));
     return `a snapshot of ${bytes.length} bytes, ${digestOf(bytes)}: ${previewBytes(bytes)}`;
   }
 
@@ -238,7 +246,7 @@ export class Oracle {
     const call = `apply([${commands.map(previewBytes).join(', ')}])`;
     const padded = commands.map((command) => copyWithPadding(tracked.name, command));
     return this.#callOrFail(tracked, call, () =>
-      tracked.run(() => applyChecked(tracked.instance, padded, firstPosition)),
+      tracked.withClock(() => applyChecked(tracked.instance, padded, firstPosition)),
     ).map(formatValue);
   }
 
@@ -251,7 +259,7 @@ export class Oracle {
   }
 
   #failMismatch(
-    { name, appliedCount, isRestored, keptCount }: TrackedInstance,
+    { name, appliedCount, isRestored, onDiskCountMax }: TrackedInstance,
     label: string,
     actual: string,
     expected = '',
@@ -259,7 +267,7 @@ export class Oracle {
     const hint = isRestored
       ? 'It was restored from a snapshot. Does snapshot write the whole state, and does restore discard the old state?'
       : 'Does apply use a clock, randomness, the boundaries of its calls or anything else outside its state? Does query or snapshot modify the state?';
-    const diskHint = keptCount > 0 ? 'Does apply skip the positions that the state on disk already has? ' : '';
+    const diskHint = onDiskCountMax > 0 ? 'Does apply skip the positions that the state on disk already has? ' : '';
     const comparison = `  found:    ${abbreviate(actual)}\n  expected: ${abbreviate(expected)}`;
     const message = `after ${appliedCount} commands, ${name} has a different ${label}\n${comparison}\n  ${diskHint}${hint}`;
     this.#world.fail(isRestored ? 'snapshot' : 'determinism', message);
@@ -269,15 +277,15 @@ export class Oracle {
 /**
  * Runs a query and formats its result. An exception counts as a result, because `query` may throw to reject a query.
  */
-function formatQueryResult({ instance, run }: TrackedInstance, query: unknown): string {
+function formatQueryResult({ instance, withClock }: TrackedInstance, query: unknown): string {
   try {
-    return formatValue(run(() => instance.query(query)));
+    return formatValue(withClock(() => instance.query(query)));
   } catch (error) {
     return `throws ${errorMessage(error)}`;
   }
 }
 
-function previewBytes(bytes: Bytes = ''): string {
+function previewBytes(bytes: Bytes): string {
   return inspect(Buffer.from(bytes.slice(0, 200)).toString('latin1'));
 }
 

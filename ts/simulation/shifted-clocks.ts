@@ -7,6 +7,7 @@ const wallOffsetMs = (): number => offsets.getStore() ?? 0;
 /** Monotonic clocks are never negative. */
 const monotonicOffsetMs = (): number => Math.abs(wallOffsetMs());
 
+// The clocks are global, so all simulations in the process share their replacement.
 let runCount = 0;
 let undoReplacements: (() => void)[] = [];
 
@@ -29,7 +30,9 @@ export async function withShiftableClocks<T>(run: () => Promise<T>): Promise<T> 
 }
 
 function replaceClocks(): (() => void)[] {
-  const [{ now }, { hrtime, uptime }, performanceNow] = [Date, process, performance.now.bind(performance)];
+  const { now } = Date;
+  const { hrtime, uptime } = process;
+  const performanceNow = performance.now.bind(performance);
   const shiftedDate = new Proxy(Date, {
     construct: (target, args, newTarget) => Reflect.construct(target, args.length > 0 ? args : [Date.now()], newTarget),
     apply: () => new Date().toString(),

@@ -90,9 +90,8 @@ export class SimulatedNode {
     const stateMachine = new ObservedStateMachine(world, this.#oracle, tracked, clock);
     this.snapshotCounts.push(stateMachine.counts);
     const runtime = new StateMachineRuntime(node, {
-      // In production, `keepAliveClock` is for timers that keep the process from exiting. That does not matter here.
-      ...{ stateMachine, clock, keepAliveClock: clock, random, pacer: randomPacer(world.prng, clock) },
-      ...{ timeoutMs: TIMEOUT_MS, snapshotAfterBytes: 2 * KiB, chunkBytes: SNAPSHOT_CHUNK_BYTES },
+      stateMachine, clock, keepAliveClock: clock, random, pacer: randomPacer(world.prng, clock),
+      timeoutMs: TIMEOUT_MS, snapshotAfterBytes: 2 * KiB, chunkBytes: SNAPSHOT_CHUNK_BYTES,
       onFailed: (error) => world.spawn(this.#onFailed(error, clock)),
       onSnapshotFailed: () => undefined, // `ObservedStateMachine` reports the failures that the application causes
     });
@@ -104,11 +103,14 @@ export class SimulatedNode {
     this.#workload.start(runtime, clock);
   }
 
+  /** Checks that the application is told that it leads only after it has applied all commands of earlier terms. */
   #checkAnnouncements({ node, runtime, tracked }: Process): void {
     let atElection = { term: 0, appliedCount: 0 };
+    // This must run before the runtime's own listener, which makes the announcements.
     node.events.prependListener('state', (role, term) => {
       if (role === 'leader' && term > atElection.term) atElection = { term, appliedCount: this.#oracle.appliedCount };
     });
+    // It is async so that a failure reaches `spawn`, and is not thrown into the emitter.
     const check = async (role: string): Promise<void> => {
       if (role === 'leader' && tracked.appliedCount < atElection.appliedCount)
         this.#world.fail('consistency', `node ${this.id} was told that it leads before it had applied all commands`);
@@ -126,7 +128,8 @@ export class SimulatedNode {
 
   /** Simulates a power failure. Writes that were not synced are lost or torn. */
   async crash(): Promise<void> {
-    const [process, storage] = [this.process, this.#storage];
+    const { process } = this;
+    const storage = this.#storage;
     this.process = null;
     this.#storage = null;
     // Add the installed snapshots to the total now, because the node's metrics are lost with its process.
@@ -175,7 +178,7 @@ export class SimulatedNode {
   }
 }
 
-/** Varies the commands of each call, and yields for long enough that queries, snapshots and faults fall into a batch. */
+/** Varies the size of each call, and yields for so long that queries, snapshots and faults fall into a batch. */
 function randomPacer(prng: Prng, clock: ProcessClock): ApplyPacer {
   return {
     nextCallSize: () => 1 + prng.below(3),

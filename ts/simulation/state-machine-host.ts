@@ -9,19 +9,20 @@ export class StateMachineHost {
   #dir: string | undefined;
   #instance: (StateMachine & Partial<Disposable>) | undefined;
 
+  /** Whether an instance has asked for its directory, which is created only then. */
   get usesDir(): boolean {
     return this.#dir !== undefined;
   }
 
   start(settings: SimulationSettings): StateMachine {
     this.stop();
-    const createDir = (): string => {
+    const ensureDir = (): string => {
       this.#dir ??= mkdtempSync(join(tmpdir(), 'eraft-simulation-'));
       return this.#dir;
     };
     const instance = settings.stateMachine({
       get dir() {
-        return createDir();
+        return ensureDir();
       },
     });
     assertStateMachine(instance);
@@ -39,7 +40,7 @@ export class StateMachineHost {
     try {
       this.stop();
     } catch {
-      // This must not replace the result of the run.
+      // An error from the application's `Symbol.dispose` must not replace the result of the run.
     }
     if (this.#dir !== undefined) rmSync(this.#dir, { recursive: true, force: true });
   }

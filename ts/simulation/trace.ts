@@ -34,7 +34,7 @@ export class Trace {
   recordEvent(text: string): void {
     this.#crc = crc32(text, this.#crc);
     this.#mix(this.#crc);
-    if (this.write !== null) this.log(text);
+    this.log(text);
   }
 
   /** Logs a line without changing the hash. */
