@@ -152,7 +152,7 @@ export class CandidateState {
   /**
    * Returns whether `m` is a vote or pre-vote request that must be ignored because the current leader seems alive. This
    * keeps a replica that was partitioned from deposing the leader (Raft thesis, §4.2.3). Requests that result from a
-   * leadership transfer are never ignored.
+   * leadership transfer are never ignored. An ignored pre-vote is remembered for `onLeaderDisconnected`.
    */
   shouldIgnoreVoteRequest(m: Message, role: Role, leader: ReplicaId): boolean {
     if ((m.type !== 'preVote' && m.type !== 'vote') || m.isTransfer || this.#config.checkQuorum === false) return false;

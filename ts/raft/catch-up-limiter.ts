@@ -59,8 +59,8 @@ export class CatchUpLimiter {
     const { appendBytesMax } = this.#config;
     if (!this.#isRateLimited(follower)) return appendBytesMax;
     const { lossSuspected, inflights, catchUpBytes } = follower;
-    // An append that checks for lost messages is exempt from the limit.
     const hasRoom = inflights.count === 0 || inflights.bytes < this.#windowBytes;
+    // An append that checks for lost messages is exempt from the limit.
     const maySend = lossSuspected || (hasRoom && catchUpBytes < this.#bytesPerTick(follower));
     return maySend ? catchUpAppendBytes(appendBytesMax) : 0;
   }

@@ -1,5 +1,4 @@
-// SAFETY: check-quorum tolerates pauses of the leader's process (garbage collection, a suspended VM), even repeated
-// ones.
+// SAFETY: check-quorum tolerates even repeated pauses of the leader's process (garbage collection, a suspended VM).
 // Claim:   a leader steps down if a quorum does not respond, however often it pauses, but never merely because it
 //          paused.
 // Why:     messages that arrived during a pause are read before the next tick, so a tick without responses means that

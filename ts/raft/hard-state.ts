@@ -14,8 +14,8 @@ import type { PersistMarker } from './ready.js';
  *          different log. A candidate therefore neither sends vote requests nor counts votes until this exact term and
  *          vote are durable, and so it cannot send anything as leader before then.
  * Assumes: every change of term or vote clears `durable`, and only a durability notification for that term and vote
- * sets it. `ReadyMessages` holds messages that depend on the hard state while `durable` is false, and drops them if the
- * term changes before a Ready takes them.
+ *          sets it. `ReadyMessages` holds messages that depend on the hard state while `durable` is false, and drops
+ *          them if the term changes before a Ready takes them.
  * Tested:  transcripts/election.txt; safety-rules.test.ts (rule 1); random.test.ts, on every sent message.
  */
 export class HardStateTracker {

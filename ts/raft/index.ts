@@ -2,8 +2,8 @@
 //
 // Inputs are method calls on RaftNode, such as step(), tick(), propose(), readIndex() and onDurable(). The output is
 // one Ready per event-loop turn, apart from read rounds, and the same inputs always produce the same output. The core
-// has no clock, randomness, promises or logging, and never sees entry payloads or encoded messages. It imports nothing
-// from other directories; logic that needs a timer belongs in ts/multiraft.
+// has no clock, randomness, promises or logging, and never sees entry payloads or encoded messages. From other
+// directories it imports only assertions; logic that needs a timer belongs in ts/multiraft.
 //
 // Comments cite numbered safety rules, which are in docs/internals/safety-rules.md. The tests and transcripts that they
 // name without a full path are in test/unit/raft.

@@ -270,7 +270,8 @@ export class LeaderState {
     const { session, from } = m;
     const { lastSession } = this.#followers;
     if (session > lastSession) return `the reply has session ${session}, but the latest session is ${lastSession}`;
-    if (this.#followers.get(from)?.session !== session) return undefined; // `onReply` ignores a reply from a stale session.
+    // `onReply` ignores a reply from a stale session.
+    if (this.#followers.get(from)?.session !== session) return undefined;
     const index = m.type === 'appendReply' && !m.granted ? m.prevIndex : m.index;
     return index > this.#log.last ? `the reply has index ${index}, but the log ends at ${this.#log.last}` : undefined;
   }
@@ -292,7 +293,7 @@ export class LeaderState {
     this.#mayHaveMessages ||= !this.#needsNothing(follower) || this.#transfer.transferee !== 0;
   }
 
-  /** Returns whether the follower has been sent everything, as the slower one has when it acknowledges an entry. */
+  /** Returns whether the follower has been sent all entries and the commit index, so that its reply needs no Ready. */
   #needsNothing(follower: Progress): boolean {
     if (follower.state !== 'replicate' || follower.lossSuspected) return false;
     return follower.next > this.#log.last && !follower.needsCommitUpdate(this.#announcedCommit);
@@ -311,7 +312,7 @@ export class LeaderState {
   // SAFETY: a follower is made to install a snapshot, although the log could bring it up to date.
   // Claim:   the follower replaces its state machine, and loses no entry that it has acknowledged.
   // Why:     the leader only stops sending entries, which the follower cannot tell from lost messages. The follower
-  //          thus lacks the snapshot's last entry, and installs the snapshot by the usual rule (`onSnapshot`).
+  //          thus lacks the snapshot's last entry, and installs the snapshot by the usual rule (follower.ts).
   // Assumes: the caller cancels if the group cannot commit without this follower.
   // Tested:  test/sim/scenarios/consistency.test.ts
   forceSnapshot(id: ReplicaId): void {

@@ -130,7 +130,7 @@ export class RaftNode {
     return this.#log.durable;
   }
 
-  /** An index and term that were read in an earlier epoch must be checked again. */
+  /** Increases whenever entries are replaced. An index and term from an earlier epoch must be checked again. */
   get epoch(): number {
     return this.#log.epoch;
   }

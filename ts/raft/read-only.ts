@@ -1,12 +1,12 @@
 // Linearizable reads with ReadIndex (Raft thesis, §6.4). Reads are confirmed in numbered *rounds*: the leader sends the
-// round's number, and followers echo it. Once a quorum has done so, the round's reads can be served at the commit index
-// from the start of that round.
+// round's number, and followers *echo* it: they reply with the same number. Once a quorum has done so, the round's
+// reads can be served at the commit index from the start of that round.
 
 import type { Heartbeat, ReadRoundMessage, ReplicaId } from './messages.js';
 import type { Progress, ProgressTracker } from './progress.js';
 import type { RaftLog } from './raft-log.js';
 
-/** The outcome of a read. `context` is the argument of `RaftNode.readIndex`. */
+/** The outcome of a read. `context` is the id that the caller of `RaftNode.readIndex` gave it. */
 export interface ReadIndexResult {
   readonly context: number;
   /** The read may be served once this index is applied locally. Undefined if leadership was lost first. */
@@ -19,7 +19,10 @@ interface Round {
   readonly contexts: readonly number[];
 }
 
-/** Returns the heartbeat that a request implies. A replica that cannot echo the request handles this instead. */
+/**
+ * Converts a leader's `readRound` message to a heartbeat. A replica that may not reply yet (`RaftNode.mayEcho`) steps
+ * that instead, so that it learns of the leader, or the leader of a newer term.
+ */
 export function heartbeatOf({ from, to, term, session, commit }: ReadRoundMessage): Heartbeat {
   return { type: 'heartbeat', from, to, term, session, commit, compactionLimit: 0 };
 }
@@ -31,15 +34,16 @@ export function heartbeatOf({ from, to, term, session, commit }: ReadRoundMessag
 //          have committed anything before the round started, because a quorum was still in this term when it echoed
 //          the round. Which voters are asked affects only how long that takes.
 // Assumes: a term has one leader, which does not resume it after a restart, so no round number is used twice in a term.
-//          A reply counts only within its term and session. A follower echoes only its durable term
-//          (`RaftNode.mayEcho`).
+//          A reply counts only in the term of its request, and only if the leader has not reset the follower's progress
+//          since (`Progress.session`). A follower echoes only once that term is on its disk (`RaftNode.mayEcho`).
 // Tested:  transcripts/read-new-leader.txt, read-without-quorum.txt, read-reordered.txt; reads.test.ts.
 /**
  * The ReadIndex rounds of a leader in one term.
  *
- * A round goes only to the followers that completed the quorum when a round last went to all voters. `askAllVoters`
- * ends that choice. The caller uses it when a round takes too long. The leader does so in each heartbeat interval, and
- * when a follower disconnects or the configuration changes.
+ * To save messages, most rounds go only to as many followers as a quorum needs. One round goes to all voters, and those
+ * that reply first receive the following rounds. `askAllVoters` repeats this selection. ts/multiraft calls it when a
+ * round takes too long, and `LeaderState` in each heartbeat interval, and when a follower disconnects or the
+ * configuration changes.
  */
 export class ReadRounds {
   readonly #id: ReplicaId;
@@ -52,10 +56,14 @@ export class ReadRounds {
   /** The rounds that wait for a quorum, oldest first. */
   readonly #unconfirmed: Round[] = [];
   #latestRound = 0;
-  /** The followers that get new rounds. After `askAllVoters`, the first round that starts chooses them again. */
+  /**
+   * The followers to which rounds are sent: the fastest ones that form a quorum with the leader, or all voters.
+   * `firstRound` is the first round that goes to all voters from its start, so its replies show which are fastest.
+   */
   #recipients:
     | { readonly kind: 'quorum'; readonly followers: readonly Progress[] }
     | { readonly kind: 'allVoters'; readonly firstRound: number } = { kind: 'allVoters', firstRound: 1 };
+  /** True if a round has started, or the recipients may have changed, since the last `sendRequests`. */
   #mayHaveRequests = false;
 
   constructor(
@@ -140,6 +148,7 @@ export class ReadRounds {
     for (const context of contexts) this.#onResult({ context, index: undefined });
   }
 
+  /** Reports the reads of all rounds that a quorum has echoed. */
   #confirm(): void {
     const conf = this.#log.confs.current;
     const confirmed = conf.quorumValue(this.#ackedRoundOf);

@@ -2,6 +2,9 @@ import { HEALTH, type Health, type ReplicaId } from './messages.js';
 import type { Progress } from './progress.js';
 import type { RaftLog } from './raft-log.js';
 
+/** The maximum backoff, as a multiple of the transfer timeout. */
+const BACKOFF_TIMEOUTS_MAX = 32;
+
 // SAFETY: leadership transfer (Raft thesis, §3.10).
 // Claim:   a transfer may complete late or fail, but it cannot violate safety.
 // Why:     the transferee wins an ordinary election in a new term, with durable votes and an up-to-date log. The only
@@ -17,9 +20,6 @@ import type { RaftLog } from './raft-log.js';
 //
 // If the transferee does not take over within an election timeout, the leader aborts the transfer and resumes. Because
 // each attempt delays requests, the backoff doubles after every failure.
-/** The maximum backoff, as a multiple of the transfer timeout. */
-const BACKOFF_TIMEOUTS_MAX = 32;
-
 /** The state of a leader's transfer attempts: the transferee, the timeout and the retry backoff. */
 export class LeadershipTransfer {
   readonly #timeoutTicks: number;
