@@ -476,27 +476,28 @@ export class LeaderState {
     if (follower.state !== 'snapshot' && follower.next - 1 < log.compacted) follower.becomeSnapshot();
     const needsSnapshot = log.applied >= follower.forcedSnapshotIndex && follower.takeSnapshotRequest();
     const snapshot = follower.takeSnapshotToSend();
-    if (snapshot !== null) send(this.#buildSnapshot(follower, snapshot));
+    if (snapshot !== null) send(this.#takeSnapshotMessage(follower, snapshot));
     while (follower.shouldSendAppend(log.last)) {
       const bytesMax = this.#catchUpLimiter.allowedBytes(follower);
       if (bytesMax === 0) break;
-      send(this.#buildAppend(follower, bytesMax));
+      send(this.#takeAppend(follower, bytesMax));
     }
     if (follower.heartbeatDue || follower.needsCommitUpdate(this.#announcedCommit)) {
       if (follower.heartbeatDue) follower.onHeartbeatSent();
-      send(this.#buildHeartbeat(follower));
+      send(this.#takeHeartbeat(follower));
     }
     return needsSnapshot;
   }
 
-  #buildAppend(follower: Progress, bytesMax: number): Append {
+  /** Returns the follower's next append, and records it as in flight. */
+  #takeAppend(follower: Progress, bytesMax: number): Append {
     const index = follower.next - 1;
     const last = follower.sendsEmptyAppend ? index : this.#log.lastIndexWithin(index, bytesMax);
     const logTerm = this.#log.termAt(index);
     const bytes = this.#log.bytesBetween(index, last);
     this.#catchUpLimiter.onSent(follower, index, bytes);
     follower.onAppendSent(last, bytes);
-    const { from, to, term, session, commit, compactionLimit } = this.#buildHeartbeat(follower);
+    const { from, to, term, session, commit, compactionLimit } = this.#takeHeartbeat(follower);
     return {
       type: 'append',
       from,
@@ -512,14 +513,14 @@ export class LeaderState {
     };
   }
 
-  #buildSnapshot(follower: Progress, snapshot: SnapshotPosition): SnapshotMessage {
-    const { from, to, term, session, commit, compactionLimit } = this.#buildHeartbeat(follower);
+  #takeSnapshotMessage(follower: Progress, snapshot: SnapshotPosition): SnapshotMessage {
+    const { from, to, term, session, commit, compactionLimit } = this.#takeHeartbeat(follower);
     const { index, term: logTerm } = snapshot;
     return { type: 'snapshot', from, to, term, session, commit, compactionLimit, index, logTerm };
   }
 
-  /** Builds a heartbeat, whose fields the other messages reuse, and records its commit index as sent. */
-  #buildHeartbeat(follower: Progress): Heartbeat {
+  /** Returns a heartbeat, whose fields the other messages reuse, and records its commit index as sent. */
+  #takeHeartbeat(follower: Progress): Heartbeat {
     const { commit } = this.#log;
     const { id: to, session } = follower;
     follower.onCommitSent(commit);
