@@ -1,5 +1,5 @@
 // Balances the nodes by the size of their replicas. The planner uses it in place of balance.ts once a shard is large.
-import { type CandidateNode, type CandidateNodes, colocationPenalty } from './candidate-nodes.js';
+import type { CandidateNode, CandidateNodes } from './candidate-nodes.js';
 import type { TargetPlacement } from './target-placement.js';
 
 /**
@@ -28,8 +28,9 @@ export function balanceBytes(targets: readonly TargetPlacement[], nodes: Candida
       const differenceMin = mayCopy ? SHARD_MARGIN * bytes + NODE_MARGIN * averageBytes : bytes;
       // All replicas of a shard are tried in a row, so that they tend to move to one set of nodes (copysets.ts).
       for (const from of usage.fullestFirst(target.nodes)) {
+        if (!from.isHealthy || target.requiredNodes.includes(from)) continue;
         const destinations = nodes.healthy.filter(
-          (to) => usage.of(from) - usage.of(to) > differenceMin && canMove(target, from, to, mayCopy),
+          (to) => usage.of(from) - usage.of(to) > differenceMin && target.canMove(from, to, mayCopy),
         );
         const to = usage.fullestFirst(destinations).at(-1);
         if (to === undefined) continue;
@@ -39,14 +40,6 @@ export function balanceBytes(targets: readonly TargetPlacement[], nodes: Candida
       }
     }
   }
-}
-
-function canMove(target: TargetPlacement, from: CandidateNode, to: CandidateNode, mayCopy: boolean): boolean {
-  const { nodes, currentNodes, requiredNodes } = target;
-  if (!from.isHealthy || requiredNodes.includes(from) || target.isDivergedOn(to)) return false;
-  if (!mayCopy && currentNodes.includes(from) && !currentNodes.includes(to)) return false;
-  // The penalty is infinite if `to` has a replica already. The last argument excludes the moving replica itself.
-  return colocationPenalty(to, nodes, from) <= colocationPenalty(from, nodes, from);
 }
 
 /** The planned bytes on each node. */

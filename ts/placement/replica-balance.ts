@@ -56,11 +56,7 @@ export class ReplicaBalance {
   }
 
   canMove(placement: TargetPlacement, from: CandidateNode, to: CandidateNode): boolean {
-    if (placement.isDivergedOn(to)) return false;
-    if (this.#noExtraCopies && placement.currentNodes.includes(from) && !placement.currentNodes.includes(to))
-      return false;
-    // The last argument excludes the moving replica itself from the penalty.
-    return colocationPenalty(to, placement.nodes, from) <= colocationPenalty(from, placement.nodes, from);
+    return placement.canMove(from, to, /* mayCopy */ !this.#noExtraCopies);
   }
 
   /**

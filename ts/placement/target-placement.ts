@@ -58,7 +58,7 @@ export class TargetPlacement {
   }
 
   /** Returns whether the node has a diverged replica. The plan never keeps that in place of another one. */
-  isDivergedOn({ id }: CandidateNode): boolean {
+  #isDivergedOn({ id }: CandidateNode): boolean {
     return this.shard.diverged?.includes(id) === true;
   }
 
@@ -73,7 +73,7 @@ export class TargetPlacement {
 
   /** Replaces the node whose replacement lowers the colocation penalty most. Returns false if none lowers it. */
   improveSpread(usableNodes: CandidateNodes): boolean {
-    const candidates = usableNodes.healthy.filter((node) => !this.isDivergedOn(node));
+    const candidates = usableNodes.healthy.filter((node) => !this.#isDivergedOn(node));
     let bestGain = 0;
     let best: readonly [from: CandidateNode, to: CandidateNode] | null = null;
     for (const from of this.#removalCandidates()) {
@@ -86,6 +86,18 @@ export class TargetPlacement {
     }
     if (best !== null) this.replaceNode(...best);
     return best !== null;
+  }
+
+  /**
+   * Returns whether the planned replica on `from` can move to `to` without a higher colocation penalty.
+   *
+   * @param mayCopy - If false, the move must copy no more data than is already planned.
+   */
+  canMove(from: CandidateNode, to: CandidateNode, mayCopy: boolean): boolean {
+    if (this.#isDivergedOn(to)) return false;
+    if (!mayCopy && this.currentNodes.includes(from) && !this.currentNodes.includes(to)) return false;
+    // The penalty is infinite if `to` has a replica already. The last argument excludes the moving replica itself.
+    return colocationPenalty(to, this.#nodes, from) <= colocationPenalty(from, this.#nodes, from);
   }
 
   /** Moves a planned replica. Without `from` it only adds one, and without `to` it only removes one. */
@@ -108,7 +120,7 @@ export class TargetPlacement {
       .filter((node) => !this.requiredNodes.includes(node))
       .sort(
         (a, b) =>
-          Number(this.isDivergedOn(b)) - Number(this.isDivergedOn(a)) ||
+          Number(this.#isDivergedOn(b)) - Number(this.#isDivergedOn(a)) ||
           // The last argument excludes the node itself from its penalty.
           colocationPenalty(b, nodes, b) - colocationPenalty(a, nodes, a) ||
           Number(a.isHealthy) - Number(b.isHealthy) ||
