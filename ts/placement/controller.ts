@@ -59,8 +59,8 @@ export class PlacementController {
   #isLoaded = false;
   #isReconciling = false;
   #lastReconcileAt = Number.NEGATIVE_INFINITY;
-  /** The shard map version at the last reconciliation, or -1 if a request has arrived since. */
-  #reconciledVersion = -1;
+  /** The shard map version at the last reconciliation, or undefined if a request has arrived since. */
+  #reconciledVersion: number | undefined;
   /** The last plan: its inputs as JSON, its time, and whether it needed no commands. */
   #lastPlan = { inputs: '', at: Number.NEGATIVE_INFINITY, converged: false };
 
@@ -87,7 +87,7 @@ export class PlacementController {
   /** Queues a request. See `PlacementRequests.add`. */
   submit(request: PlacementRequest, isCallerWaiting: () => boolean, done: RequestCallback): void {
     if (!this.#requests.add(request, isCallerWaiting, done)) return;
-    this.#reconciledVersion = -1;
+    this.#reconciledVersion = undefined;
     this.#deps.scheduleTick();
   }
 
@@ -162,6 +162,10 @@ export class PlacementController {
     await this.#requests.resumeFirstSplit(this.#deps.firstSplitKey());
     await this.#requests.advanceStoredSplits();
     await this.#balanceLoad(now);
+    await this.#replanIfDue(now);
+  }
+
+  async #replanIfDue(now: number): Promise<void> {
     if (now - this.#lastPlan.at < RECONCILE_INTERVAL_MS) return;
     // Replan when an input has changed. Also replan periodically until converged, because commands can be lost.
     const inputs = JSON.stringify([

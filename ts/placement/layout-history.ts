@@ -101,21 +101,21 @@ export class LayoutHistory {
       return;
     }
     this.#latestNumber = newNumber;
-    for (const { shard, nodes, learners, origin } of shards.filter((info) => updated.has(info.shard))) {
-      const previous = this.#shards.get(shard);
-      const hasMoved =
-        previous !== undefined && `${(JSON.parse(previous.latestJson) as WireShardInfo).nodes}` !== `${nodes}`;
-      const change = learners.length > 0 ? 'a shard is moving' : 'the range or placement of a shard changed';
-      this.#logger?.info(this.#shards.has(shard) ? change : 'a split created a shard', {
-        configuration: newNumber,
-        shard,
-        nodes,
-        learners,
-        ...(!this.#shards.has(shard) && { event: 'shard-split', ...origin }),
-        ...(hasMoved && { event: 'shard-moved' }),
-      });
-    }
+    for (const info of shards) if (updated.has(info.shard)) this.#logChange(info);
     for (const [shard, versions] of updated) this.#shards.set(shard, versions);
+  }
+
+  /** Logs how a shard differs from its version in `#shards`. A line with an `event` also enters the event log. */
+  #logChange({ shard, nodes, learners, origin }: WireShardInfo): void {
+    const fields = { configuration: this.#latestNumber, shard, nodes, learners };
+    const previous = this.#shards.get(shard);
+    if (previous === undefined) {
+      this.#logger?.info('a split created a shard', { ...fields, event: 'shard-split', ...origin });
+      return;
+    }
+    const hasMoved = `${(JSON.parse(previous.latestJson) as WireShardInfo).nodes}` !== `${nodes}`;
+    const message = learners.length > 0 ? 'a shard is moving' : 'the range or placement of a shard changed';
+    this.#logger?.info(message, hasMoved ? { ...fields, event: 'shard-moved' } : fields);
   }
 
   #layoutNumbersOf(shard: number): readonly number[] {

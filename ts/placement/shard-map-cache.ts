@@ -1,7 +1,6 @@
 import { partitionPoint } from '../base/search.js';
 import type { ShardDescriptor } from '../proto/control-messages.js';
-import type { Neighbor } from '../proto/frame.js';
-import { META_GROUP } from '../proto/frame.js';
+import { META_GROUP, type Neighbor } from '../proto/frame.js';
 import type { ShardMap } from '../proto/shard-map.js';
 import { DescriptorDigest } from './digest.js';
 import { mergeDescriptors } from './merge-descriptors.js';

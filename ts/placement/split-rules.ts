@@ -67,10 +67,8 @@ export function checkAutoSplit(
     return 'a split at this size would not spread the data over the healthy nodes';
   if (shard.start !== base64ToLatin1Key(start) || shard.end !== base64ToLatin1Key(end))
     return 'the shard has been split since the request';
-  if (
-    (context.overrides.pinnedNodes.get(shard.group) ?? context.overrides.preferredLeaders.get(shard.group)) !==
-    undefined
-  )
+  const { pinnedNodes, preferredLeaders } = context.overrides;
+  if (pinnedNodes.get(shard.group) !== undefined || preferredLeaders.get(shard.group) !== undefined)
     return 'the shard has a placement override that a new shard would not inherit. Release the shard, or split it manually';
   // The first split gives each shard three replicas by default, so with fewer voters it would also use learner nodes.
   if (context.shards.length === 1 && context.members.voters.length < 3 && context.members.learners.length > 0)
