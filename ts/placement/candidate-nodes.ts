@@ -7,7 +7,7 @@ export interface CandidateNode {
   /** The node's position in `CandidateNodes.all`. */
   readonly index: number;
   readonly isHealthy: boolean;
-  /** False if the node is unhealthy or cannot reach some other node. */
+  /** False if the node is unhealthy, has a full disk, or cannot reach some other node. */
   readonly canLead: boolean;
   readonly machine: number;
   readonly zone: number;
@@ -127,6 +127,7 @@ export class CandidateNodes {
   /** Returns the node with the lowest colocation penalty relative to `others`. Ties are broken round-robin. */
   bestAddition(others: readonly CandidateNode[], candidates = this.healthy): CandidateNode | undefined {
     let best: CandidateNode | undefined;
+    // This is finite, so that a node that already has a replica is never chosen.
     let minPenalty = Number.MAX_VALUE;
     for (let i = 0; i < candidates.length && minPenalty > 0; i++) {
       this.#cursor = (this.#cursor + 1) % candidates.length;

@@ -255,6 +255,7 @@ export class PlacementController {
   async #sendMoves(moves: readonly (ControlMessage & { type: 'place' })[]): Promise<void> {
     if (moves.length === 0) return;
     const { systemKeys, shardMap, isLeader, isStaying, sendCommand } = this.#deps;
+    // Any linearizable read confirms that this node still leads. Its result is not needed.
     await systemKeys.scan('setting/', /* limit */ 1);
     if (!isLeader()) return;
     for (const move of moves) {

@@ -20,6 +20,7 @@ export function placeWholeShards(targets: readonly TargetPlacement[], { healthy 
   // The first shards start on all voters of the meta group, so they can shrink to any copyset without copying data.
   const isOnAllNodes = ({ currentNodes }: TargetPlacement): boolean =>
     currentNodes.length === healthy.length && currentNodes.every((node) => node.isHealthy);
+  // `nodes` is the same array as `currentNodes` until the plan changes the shard.
   const changed = unpinned.filter(({ nodes, currentNodes }) => nodes !== currentNodes);
   // Other planned changes, such as repairs, may balance the counts without further copies.
   if (!changed.every((target) => canMoveWhole(target) && isOnAllNodes(target))) return;
@@ -31,6 +32,7 @@ export function placeWholeShards(targets: readonly TargetPlacement[], { healthy 
   moveToEmptiestNodes(new Set(unpinned.filter(canMoveWhole)), healthy);
 }
 
+/** Moves shards, each at most once, from the fullest nodes to the emptiest, until a pass moves none. */
 function moveToEmptiestNodes(movable: Set<TargetPlacement>, healthy: readonly CandidateNode[]): void {
   for (let previousSize = -1; movable.size !== previousSize; ) {
     previousSize = movable.size;

@@ -13,7 +13,7 @@ const HEADROOM_PERCENT = 60;
 const RELIEF_PERCENT_MIN = 5;
 /** Leaders are spread once their node is saturated in this many consecutive reports, normally two seconds apart. */
 const SPREAD_AFTER_REPORTS = 5;
-/** Once one destination has shown headroom for `SPREAD_AFTER_REPORTS`, the others need to show it only for this long. */
+/** Once one destination has shown headroom for `SPREAD_AFTER_REPORTS`, the others need only this many reports. */
 const SHARE_AFTER_REPORTS = 3;
 /** An assignment is removed once its shard has been calm (see `CALM_RATE_FACTOR`) for this many report intervals. */
 const GATHER_AFTER_REPORTS = 150;
@@ -190,6 +190,7 @@ export class LeaderLoadBalancer {
     return this.#hasStayed(node, (percent) => percent <= HEADROOM_PERCENT, reports);
   }
 
+  /** Returns whether the node's utilization has met `condition` in each of its last `reports` reports. */
   #hasStayed(node: number, condition: (percent: number) => boolean, reports = SPREAD_AFTER_REPORTS): boolean {
     const percents = this.#loads.get(node)?.percents.slice(0, reports);
     return percents?.length === reports && percents.every(condition);

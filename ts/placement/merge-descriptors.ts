@@ -13,7 +13,8 @@ export function mergeDescriptors(a: ShardDescriptor, b: ShardDescriptor): ShardD
   // Compare terms first. A replica that installed a snapshot has a different index for the same configuration, so
   // configuration indexes are comparable only within one leader's term.
   const { nodes, learners, confIndex, term, leader, hasSteppedDown, verdict } = isNewer(b, a) ? b : a;
-  // After a deletion, compactions shrink a shard without any new entry.
+  // After a deletion, compactions shrink a shard without any new entry, so at the same index the smaller size wins. A
+  // difference of up to 1 MiB is ignored, and is the only one that may remain between nodes.
   const { index, bytes } = b.index > a.index || (b.index === a.index && b.bytes < a.bytes - MiB) ? b : a;
   // Once set, `origin` and `system` never change.
   const origin = a.origin ?? b.origin;

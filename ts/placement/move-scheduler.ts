@@ -45,7 +45,7 @@ export class MoveScheduler {
     smallShardBytes?: number,
   ): ControlMessage[] {
     this.#removeFinished(nodes, shards);
-    // These are stored only after the next load report.
+    // After a split, the leader assignments of the new shards are stored only with the next load report.
     const inherited = assignmentsAfterSplits(shards, this.#overrides.leadersByLoad);
     const planShards = shards.map(({ group, nodes: currentNodes, bytes, leader, verdict }) => {
       // A move copies the leader's data and deletes another replica, which in a disputed shard may be the only right
@@ -109,17 +109,19 @@ export class MoveScheduler {
       const progressing = [...this.#activeMoves].filter(([otherGroup, move]) => isProgressing(otherGroup, move));
       // An active move keeps its start time.
       const isAlreadyActive = areSameNodes(to, this.#activeMoves.get(group)?.to ?? []);
-      // A shard with learners is already partly moved, so it may continue regardless of the limit.
       const mayStart =
         progressing.length < CONCURRENT_MOVES_MAX && this.#fitsBesideActiveMoves(group, to, nodes, shards);
+      // A shard with learners is already partly moved, so it may continue regardless of the limit.
       if (!isAlreadyActive && (mayStart || groupsWithLearners.has(group)))
         this.#activeMoves.set(group, { to, startedAt: nowMs, initialRoom });
     }
   }
 
   /**
-   * A move reserves the part of its shard that the target's room does not reflect yet. One that cannot proceed,
-   * for lack of a leader or of room, reserves nothing, because it would block all other moves to that node.
+   * Returns whether the nodes `to` have room for the shard, besides what the active moves reserve.
+   *
+   * A move reserves the part of its shard that has not arrived yet. One that cannot proceed, for lack of a leader or of
+   * room, reserves nothing, because it would block all other moves to that node.
    */
   #fitsBesideActiveMoves(
     group: number,
@@ -141,7 +143,10 @@ export class MoveScheduler {
     });
   }
 
-  /** Assumes that the room which the node has lost since the move started holds rows of the shard. */
+  /**
+   * Returns how much of a moving shard `node` has yet to receive. Assumes that the room which the node has lost since
+   * the move started holds rows of the shard.
+   */
   #bytesToArrive({ group, nodes, bytes }: ShardDescriptor, node: number, roomBytes: number): number {
     const move = this.#activeMoves.get(group);
     if (!move?.to.includes(node) || nodes.includes(node) || !Number.isFinite(roomBytes)) return 0;
@@ -153,7 +158,7 @@ export class MoveScheduler {
 /** A shard's size is an estimate, so a new replica needs somewhat more room. */
 export const SHARD_SIZE_MARGIN = 1.2;
 
-/** A learner may already have stored its rows. */
+/** Returns whether the node can hold the shard. A learner may already have its rows, so any room suffices for it. */
 export function hasRoomForShard(
   { id, roomBytes = Number.POSITIVE_INFINITY }: Pick<PlanNode, 'id' | 'roomBytes'>,
   { nodes, learners, bytes }: ShardDescriptor,

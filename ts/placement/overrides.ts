@@ -127,8 +127,8 @@ export interface LoadAssignment {
 }
 
 /**
- * The placement overrides that operators have set, which every plan must respect. They are stored in system keys, so
- * they survive a change of controller.
+ * The choices that every plan must respect, and the splits that are still to be made. They are stored in system keys,
+ * so they survive a change of controller.
  */
 export class PlacementOverrides {
   /** The nodes to which each shard is pinned, in ascending order. */
@@ -182,7 +182,7 @@ export class PlacementOverrides {
       await overrides.removeWhere((group) => group === shard);
   }
 
-  /** Returns a value whose JSON changes only if an override changes. */
+  /** Returns a value whose JSON changes only if an input of the planner changes. */
   toJSON(): unknown {
     return [this.pinnedNodes, this.preferredLeaders, this.leadersByLoad, this.#replicationFactor];
   }

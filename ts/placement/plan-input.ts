@@ -22,7 +22,7 @@ export interface PlanNode {
   readonly isUnreachable?: boolean;
   /** True if the node cannot reach some other node. It still gets replicas, but is not chosen as a leader. */
   readonly isPartiallyPartitioned?: boolean;
-  /** The time in which each node acknowledges this node's entries (leader-latency.ts). May be omitted if none is slow. */
+  /** The time in which each node acknowledges this node's entries (leader-latency.ts). Optional if none is slow. */
   readonly ackTimesMs?: Readonly<Record<number, number | undefined>> | undefined;
 }
 

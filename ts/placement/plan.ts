@@ -9,7 +9,7 @@
 // - target-placement.ts: the planned nodes and eligible leaders of one shard.
 // - leader-latency.ts: whether a node's links are too slow for it to lead a shard.
 // - copysets.ts: moves that keep the number of distinct node sets low.
-// - balance.ts: the algorithm that balances a resource with few moves.
+// - balance.ts: the algorithm that balances replica counts with few moves.
 // - replica-balance.ts: the allowed moves of replicas.
 // - byte-balance.ts: balancing by size, once a shard is large.
 // - move-candidates.ts: the shards that can be moved off each node.

@@ -98,7 +98,10 @@ export class PlacementRequests {
     for (const pending of [...this.#queue]) await this.#processRequest(pending);
   }
 
-  /** Stores the second step of the first split, if an earlier controller has performed only the first. */
+  /**
+   * The first split has two steps: all keys move from the meta group to the first shard, which then splits at `key`.
+   * Stores the second step, if an earlier controller has performed only the first.
+   */
   async resumeFirstSplit(key: string | undefined): Promise<void> {
     const { overrides, shardMap, shardsPerNodeMax } = this.#deps;
     if (key === undefined || overrides.pendingSplits.entries.length > 0) return;
@@ -198,9 +201,10 @@ export class PlacementRequests {
     this.#cancelSuperseded(pending, request.shard);
     if (request.type === 'move') return await this.#pinShard(shard, request.nodes);
     if (request.type === 'lead') return await this.#setPreferredLeader(shard, request.node);
+    // Only `release` gets here.
     await this.#deps.overrides.clearShard(request.shard);
-    // Only `release` gets here. It removes the overrides, and learners show that a move is in progress.
-    if (shard.learners.length > 0) this.#deps.moves.cancel(request.shard); // Abort the move, whose target node may be dead.
+    // Learners show that a move is in progress. Abort it, because its target node may be dead.
+    if (shard.learners.length > 0) this.#deps.moves.cancel(request.shard);
     return true;
   }
 
@@ -210,7 +214,10 @@ export class PlacementRequests {
     pending.isChecked = true;
   }
 
-  /** A new shard does not inherit a pin. The first split leaves the meta group's voters for the default replica count. */
+  /**
+   * A split can change the number of replicas: a new shard does not inherit a pin, and the first split moves the keys
+   * from all voters of the meta group to the default number of nodes.
+   */
   #assertSplitKeepsTolerance(key: string): void {
     const { shardMap, metaGroupConf } = this.#deps;
     if (this.#deps.isSharded()) {

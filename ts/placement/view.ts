@@ -37,9 +37,9 @@ export class PlacementView {
   }
 
   /**
-   * The number of replicas for unpinned shards, unless an operator has set it. Before the first split, all keys are on
-   * the meta group's voters. If that split was automatic, the default is therefore at least the number of those voters,
-   * so that the split does not reduce redundancy.
+   * The number of replicas for unpinned shards: the operator's setting, or else a default. Before the first split, all
+   * keys are on the meta group's voters. If that split was automatic, the default is therefore at least the number of
+   * those voters, so that the split does not reduce redundancy.
    */
   get replicationFactor(): number {
     const { shardMap, overrides, metaGroupConf } = this.#deps;
