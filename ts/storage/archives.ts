@@ -12,6 +12,7 @@ export async function* pruneArchives(dir: string, newPath: string): AsyncIterabl
   const group = groupOf(newName);
   if (group === undefined) return;
   const earlier = (await readdir(join(dir, archiveDir))).filter((name) => name !== newName && groupOf(name) === group);
+  // The names sort by log index. Keep the oldest and the newest of the earlier archives.
   for (const name of earlier.sort().slice(1, -1)) {
     await rm(join(dir, archiveDir, name), { force: true });
     yield join(archiveDir, name);

@@ -32,6 +32,6 @@ export interface LeaseStore {
   isUsable(group: number): boolean;
   /** Checks whether a linearizable `ReadBatch` can be served under the group's lease. */
   checkRead(group: number, batch: Uint8Array): LeaseCheck;
-  /** Returns the number of keys that `StateMachine.getLeased` has read on all threads, or 0 after `close`. */
+  /** Returns the number of keys that `KvStateMachine.getLeased` has read on all threads, or 0 after `close`. */
   readCount(): number;
 }

@@ -160,8 +160,7 @@ export interface RestoreChainOptions {
  * Reads and verifies a full backup and the incremental backups after it, oldest first. Runs on another thread.
  *
  * @throws {@link EraftError} `ERAFT_DATA_DAMAGED` if a file is damaged, truncated, out of order or from another
- * cluster;
- *   `ERAFT_DATA_VERSION` or `ERAFT_IO`.
+ *   cluster; `ERAFT_DATA_VERSION` or `ERAFT_IO`.
  */
 export async function verifyChain(full: string, increments: readonly string[]): Promise<void> {
   await awaitNative(() => loadAddon().Engine.verifyChain(full, [...increments]));

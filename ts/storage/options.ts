@@ -17,6 +17,7 @@ function defaultTuning(shares: MemoryShares) {
   return {
     /** The size of a WAL segment file: a multiple of 4096, and at least twice the largest record. */
     segmentBytes: 64 * MiB,
+    /** The in-memory cache of recent records. */
     tailBytes: shares.logTail,
     /**
      * The size at which a WAL write (a frame) stops taking further log entries. It bounds how long a vote waits behind
@@ -42,9 +43,9 @@ function defaultTuning(shares: MemoryShares) {
     inlineBytesMax: 64 * KiB,
     /** While more than this is queued for the WAL, it accepts no records. */
     queueBytesMax: shares.logQueue,
-    /** While the JavaScript thread has not collected this much of the results of commands, apply pauses. */
+    /** While this many bytes of command results await `takeResults`, apply pauses. */
     resultsBytesMax: shares.applyResults,
-    /** While it has not collected this much of the responses to background reads, they fail with `ERAFT_OVERLOADED`. */
+    /** While this many bytes of responses await `takeResponses`, background reads fail with `ERAFT_OVERLOADED`. */
     responsesBytesMax: shares.diskReads,
     /**
      * RocksDB is flushed after this many log bytes were applied, so that the log can be compacted. Expensive commands

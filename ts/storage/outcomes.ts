@@ -34,6 +34,7 @@ export interface VerifiedBatch {
   readonly deletesRange: boolean;
 }
 
+/** From the lowest bit: the kind (2 bits), `deletesRange` (1), `rangeConditionCount` (8) and `commandCount`. */
 export function toVerifiedBatch(encoded: number): VerifiedBatch {
   return {
     kind: BATCH_KINDS[(encoded & 3) as 0 | 1 | 2 | 3],
@@ -43,6 +44,7 @@ export function toVerifiedBatch(encoded: number): VerifiedBatch {
   };
 }
 
+/** The tags of this and the following types number their variants in the order of declaration, from 0. */
 export function toOutput(encoded: number): Output {
   const bytes = Math.floor(encoded / 4);
   return encoded % 4 === 0 ? { kind: 'written', bytes } : { kind: 'tooSmall', bytesNeeded: bytes };

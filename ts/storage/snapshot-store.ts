@@ -54,7 +54,7 @@ export interface SnapshotStore {
    *
    * Fails with `ERAFT_OVERLOADED` if too many streams are open, and with `ERAFT_BAD_REQUEST` if nothing is applied.
    *
-   * @param crossShardId - The point-in-time view of several shards to read from (`StateMachine.pinCrossShardSnapshot`),
+   * @param crossShardId - The point-in-time view of several shards to read from (`KvStateMachine.pinCrossShardSnapshot`),
    *   or undefined to read the applied state.
    * @param content - What to read; see ts/backup/proto/content.ts.
    */

@@ -95,9 +95,9 @@ export interface KvStateMachine {
     isMemoryOnly?: boolean,
   ): Output;
   /**
-   * Like `read` with `isMemoryOnly`, for linearizable reads on any thread. With `appliedIndexMin`, a batch misses unless
-   * that entry is applied, and if one of its keys expires by the log time `dueCutoff`. Otherwise it misses unless the
-   * group's lease covers it, as in `getLeased`.
+   * Like `read` with `isMemoryOnly`, for linearizable reads on any thread. With `appliedIndexMin`, a batch is served
+   * only if that entry is applied and none of its keys expires by the log time `dueCutoff`. Without it, a batch is
+   * served only if the group's lease covers it, as in `getLeased`.
    */
   readDirect(group: number, batches: Uint8Array, out: Uint8Array, appliedIndexMin?: number, dueCutoff?: number): Output;
   /**
@@ -161,7 +161,7 @@ export interface KvStateMachine {
    */
   getLeased(group: number, key: Uint8Array, out: Uint8Array): Lookup;
   /**
-   * Like `readDirect`, but the condition is that of `getCached`: the writes that this node has acknowledged are seen.
+   * Like `read` with `isMemoryOnly`, but serves no batch while writes that this node has acknowledged are unapplied.
    */
   readAcknowledged(group: number, batches: Uint8Array, out: Uint8Array): Output;
   /** Returns the last executed index. Its results are queued or were already taken. */

@@ -5,6 +5,7 @@
 export interface UsersFile {
   /** Returns the durable table, or null if none was ever saved. It is empty if the file was damaged. */
   savedUsers(): Uint8Array | null;
+  /** Returns the revision of the durable table, or null if none was ever saved. */
   savedUsersRevision(): number | null;
   /** Replaces the table in the background. The write is retried until it succeeds, and then causes a turn. */
   saveUsers(revision: number, table: Uint8Array): void;
