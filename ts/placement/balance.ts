@@ -57,8 +57,9 @@ function balanceSubset(
 }
 
 /**
- * Moves replicas from nodes above `level` to nodes below it, until no node is below or no move is possible. The first pass
- * takes only from nodes above `level + 1`. The second pass, if a deficit remains, also takes from nodes at `level + 1`.
+ * Moves replicas from nodes above `level` to nodes below it, until no node is below or no move is possible. The first
+ * pass takes only from nodes above `level + 1`. The second pass, if a deficit remains, also takes from nodes at `level
+ * + 1`.
  *
  * @returns An empty set if no node remains below `level`. Otherwise the nodes whose surplus cannot be moved, together
  *   with all nodes that a chain from them can reach. The returned nodes are at or above `level`, and all others are at

@@ -3,8 +3,8 @@ import type { CandidateNode, CandidateNodes } from './candidate-nodes.js';
 import type { TargetPlacement } from './target-placement.js';
 
 /**
- * Sizes are estimates that change with each compaction. So a replica is copied only if the two nodes differ by more than
- * this multiple of its size, plus this fraction of an average node's data.
+ * Sizes are estimates that change with each compaction. So a replica is copied only if the two nodes differ by more
+ * than this multiple of its size, plus this fraction of an average node's data.
  */
 const SHARD_MARGIN = 1.25;
 const NODE_MARGIN = 0.1;

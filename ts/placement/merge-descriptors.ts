@@ -19,10 +19,20 @@ export function mergeDescriptors(a: ShardDescriptor, b: ShardDescriptor): ShardD
   // Once set, `origin` and `system` never change.
   const origin = a.origin ?? b.origin;
   return {
-    group: a.group, start: a.start, end: minEndKey(a.end, b.end), system: a.system || b.system,
-    nodes, learners, confIndex, leader, term,
+    group: a.group,
+    start: a.start,
+    end: minEndKey(a.end, b.end),
+    system: a.system || b.system,
+    nodes,
+    learners,
+    confIndex,
+    leader,
+    term,
     hasSteppedDown: hasSteppedDown || (a.term === b.term && (a.hasSteppedDown || b.hasSteppedDown)),
-    bytes, index, ...(origin && { origin }), ...(verdict && { verdict }),
+    bytes,
+    index,
+    ...(origin && { origin }),
+    ...(verdict && { verdict }),
   };
 }
 

@@ -320,9 +320,9 @@ export class PlacementRequests {
   }
 
   /**
-   * Returns the id for a shard that is split off `parent`. It must exceed the parent's, because nodes rely on that order
-   * to tell which splits they may still apply (`ReplicaLifecycle`). The id of an earlier attempt is too low if a later
-   * split has since moved the key to a newer shard.
+   * Returns the id for a shard that is split off `parent`. It must exceed the parent's, because nodes rely on that
+   * order to tell which splits they may still apply (`ReplicaLifecycle`). The id of an earlier attempt is too low if a
+   * later split has since moved the key to a newer shard.
    */
   async #childGroupId(parent: ShardDescriptor, earlierId?: number): Promise<number> {
     if (earlierId !== undefined && earlierId > parent.group) return earlierId;

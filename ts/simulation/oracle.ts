@@ -4,10 +4,10 @@ import { errorMessage } from '../base/errors.js';
 import { applyChecked, type StateMachine, snapshotChecked } from '../state-machine/state-machine.js';
 import type { SimulationCheck } from './failure.js';
 import { abbreviate, digestOf, formatValue } from './format.js';
-import type { StateMachineHost } from './state-machine-host.js';
 import { COMMAND_ID_BYTES, type SimulationSettings } from './options.js';
 import { Prng } from './prng.js';
 import { runShifted } from './shifted-clocks.js';
+import type { StateMachineHost } from './state-machine-host.js';
 import type { World } from './world.js';
 
 /** The number of commands that `#checkReplay` applies, over four starts. */
@@ -42,8 +42,8 @@ interface AppliedCommand {
 }
 
 /**
- * Checks every replica against a reference instance of the state machine. The reference applies each command alone, when
- * the first replica does, and is never restored from a snapshot.
+ * Checks every replica against a reference instance of the state machine. The reference applies each command alone,
+ * when the first replica does, and is never restored from a snapshot.
  */
 export class Oracle {
   readonly #world: World;

@@ -7,12 +7,12 @@
 // The simulator that tests eraft itself is separate (test/simulation), but reuses parts of this module. This module may
 // import ts/state-machine and the layers below it.
 import type { StateMachine } from '../state-machine/state-machine.js';
-import { StateMachineHost } from './state-machine-host.js';
 import { Nemesis } from './nemesis.js';
 import { resolveSettings, type SimulationOptions, type SimulationReport, type SimulationSettings } from './options.js';
 import { Oracle } from './oracle.js';
 import { withShiftableClocks } from './shifted-clocks.js';
 import { type BootstrapOptions, SimulatedNode, TIMEOUT_MS } from './simulated-node.js';
+import { StateMachineHost } from './state-machine-host.js';
 import { Workload } from './workload.js';
 import { World } from './world.js';
 
@@ -60,7 +60,10 @@ export async function simulate<M extends StateMachine>(options: SimulationOption
   }
 }
 
-async function runSimulation(settings: SimulationSettings, createHost: () => StateMachineHost): Promise<SimulationReport> {
+async function runSimulation(
+  settings: SimulationSettings,
+  createHost: () => StateMachineHost,
+): Promise<SimulationReport> {
   const { seed, nodes: nodeCount, durationMs, commandBytesMax } = settings;
   const world: World = new World(seed, settings.log);
   const oracle = new Oracle(world, settings, createHost);

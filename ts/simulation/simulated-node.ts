@@ -8,10 +8,10 @@ import { StateMachineRuntime } from '../state-machine/runtime.js';
 import { CHUNKS_IN_FLIGHT_MAX } from '../state-machine/snapshotter.js';
 import { deleteMemoryDisk, openStorage, type Storage, type StorageOptions } from '../storage/index.js';
 import type { MemoryNetwork } from '../transport/memory-network.js';
-import type { StateMachineHost } from './state-machine-host.js';
 import { ObservedStateMachine } from './observed-state-machine.js';
 import type { Oracle, TrackedInstance } from './oracle.js';
 import type { Prng } from './prng.js';
+import type { StateMachineHost } from './state-machine-host.js';
 import { StorageDriver } from './storage-driver.js';
 import { ProcessClock } from './virtual-clock.js';
 import { COMMANDS_IN_FLIGHT_MAX, type Workload } from './workload.js';
@@ -90,8 +90,14 @@ export class SimulatedNode {
     const stateMachine = new ObservedStateMachine(world, this.#oracle, tracked, clock);
     this.snapshotCounts.push(stateMachine.counts);
     const runtime = new StateMachineRuntime(node, {
-      stateMachine, clock, keepAliveClock: clock, random, pacer: randomPacer(world.prng, clock),
-      timeoutMs: TIMEOUT_MS, snapshotAfterBytes: 2 * KiB, chunkBytes: SNAPSHOT_CHUNK_BYTES,
+      stateMachine,
+      clock,
+      keepAliveClock: clock,
+      random,
+      pacer: randomPacer(world.prng, clock),
+      timeoutMs: TIMEOUT_MS,
+      snapshotAfterBytes: 2 * KiB,
+      chunkBytes: SNAPSHOT_CHUNK_BYTES,
       onFailed: (error) => world.spawn(this.#onFailed(error, clock)),
       onSnapshotFailed: () => undefined, // `ObservedStateMachine` reports the failures that the application causes
     });

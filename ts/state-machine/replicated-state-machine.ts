@@ -30,7 +30,7 @@ export interface ReplicatedStateMachineEvents {
   leader: [leader: { readonly id: number } | undefined];
   /** {@link ReplicatedStateMachine.role} or the Raft term has changed. */
   state: [role: NodeRole, term: number];
-  /** `apply`, `restore` or the disk has failed. All calls now reject with `ERAFT_FAILED`, and the node closes itself. */
+  /** `apply`, `restore` or the disk has failed. Calls now reject with `ERAFT_FAILED`, and the node closes itself. */
   failed: [error: EraftError];
   /**
    * An automatic snapshot failed. It is retried when more commands arrive, and all commands are retained until then.
@@ -204,8 +204,8 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
   }
 
   /**
-   * This node's current role, such as `'leader'` or `'follower'`. The `state` event reports changes. After it has won an
-   * election, a node remains a `'candidate'`, and knows no `leader`, until it has applied all earlier commands.
+   * This node's current role, such as `'leader'` or `'follower'`. The `state` event reports changes. After it has won
+   * an election, a node remains a `'candidate'`, and knows no `leader`, until it has applied all earlier commands.
    */
   get role(): NodeRole {
     return this.#runtime.leadership.role;

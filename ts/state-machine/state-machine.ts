@@ -39,9 +39,9 @@ export interface StateMachine<Result = unknown, Query = unknown, QueryResult = u
    *
    * To reject a command, return a result that says so. If this method throws, the node stops with `ERAFT_FAILED`.
    *
-   * @param commands - From 1 to 64 commands, in order. Calls are sized to take about 10 ms, or twice as long as with one
-   *   command, so their boundaries differ between nodes and restarts. The commands share one buffer, so copy any bytes
-   *   that you keep.
+   * @param commands - From 1 to 64 commands, in order. Calls are sized to take about 10 ms, or twice as long as with
+   *   one command, so their boundaries differ between nodes and restarts. The commands share one buffer, so copy any
+   *   bytes that you keep.
    * @param firstPosition - `commands[i]` has the position `firstPosition + i`. Positions count the cluster's commands
    *   from 1, and are the same on all nodes.
    * @returns One result per command, in the same order. That of a skipped command is ignored.

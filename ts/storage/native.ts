@@ -61,8 +61,8 @@ export function trimNativeHeap(): Promise<void> {
 
 /**
  * Converts an error from the addon to an `EraftError` if it has an eraft code, and returns any other value unchanged. A
- * native call that throws has had no effect, so the default outcome is `not-applied`. The addon sends the explanation as
- * JSON, in the message.
+ * native call that throws has had no effect, so the default outcome is `not-applied`. The addon sends the explanation
+ * as JSON, in the message.
  */
 export function toEraftError(error: unknown, outcome: 'not-applied' | 'unknown' = 'not-applied'): unknown {
   // `instanceof` would fail in a test runner such as Jest, which runs this code with its own `Error` class.

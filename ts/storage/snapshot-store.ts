@@ -54,8 +54,8 @@ export interface SnapshotStore {
    *
    * Fails with `ERAFT_OVERLOADED` if too many streams are open, and with `ERAFT_BAD_REQUEST` if nothing is applied.
    *
-   * @param crossShardId - The point-in-time view of several shards to read from (`KvStateMachine.pinCrossShardSnapshot`),
-   *   or undefined to read the applied state.
+   * @param crossShardId - The point-in-time view of several shards to read from
+   *   (`KvStateMachine.pinCrossShardSnapshot`), or undefined to read the applied state.
    * @param content - What to read; see ts/backup/proto/content.ts.
    */
   openStream(group: number, crossShardId: number | undefined, tag: number, content: Uint8Array): void;
@@ -70,16 +70,16 @@ export interface SnapshotStore {
    * Starts to receive a snapshot, and discards any other that the group has not installed. The response is empty. A
    * restart discards the snapshot too.
    *
-   * Fails with `ERAFT_DISK_FULL` if it would not fit, or with `ERAFT_OVERLOADED` if another transfer then uses the disk,
-   * and with `ERAFT_BAD_REQUEST` if the announcement is invalid.
+   * Fails with `ERAFT_DISK_FULL` if it would not fit, or with `ERAFT_OVERLOADED` if another transfer then uses the
+   * disk, and with `ERAFT_BAD_REQUEST` if the announcement is invalid.
    */
   beginReceive(group: number, announcement: SnapshotAnnouncement, tag: number): void;
   /**
    * Copies the next chunk, then verifies it and stores its rows. The response is empty, or is the snapshot's header if
    * the snapshot is now complete and can be installed.
    *
-   * `ERAFT_BAD_REQUEST`, `ERAFT_DATA_DAMAGED`, `ERAFT_DATA_MISMATCH` (it is from another cluster), `ERAFT_DISK_FULL` and
-   * `ERAFT_IO` discard the snapshot.
+   * `ERAFT_BAD_REQUEST`, `ERAFT_DATA_DAMAGED`, `ERAFT_DATA_MISMATCH` (it is from another cluster), `ERAFT_DISK_FULL`
+   * and `ERAFT_IO` discard the snapshot.
    */
   receiveChunk(group: number, chunk: Uint8Array, tag: number): void;
   /** Discards the snapshot that the group has not installed, if there is one. Does nothing if the storage is closed. */

@@ -1,6 +1,6 @@
 /**
- * A node's own copy of the user table, in disk space that is set aside for it. No method blocks on disk I/O. The table is
- * opaque to the storage engine.
+ * A node's own copy of the user table, in disk space that is set aside for it. No method blocks on disk I/O. The table
+ * is opaque to the storage engine.
  */
 export interface UsersFile {
   /** Returns the durable table, or null if none was ever saved. It is empty if the file was damaged. */
