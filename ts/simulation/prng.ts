@@ -42,9 +42,8 @@ export class Prng {
    * @throws Error if the list is empty.
    */
   pick<T>(list: readonly T[]): T {
-    const item = list[this.below(list.length)];
-    if (item === undefined) throw new Error('cannot pick from an empty list');
-    return item;
+    if (list.length === 0) throw new Error('cannot pick from an empty list');
+    return list[this.below(list.length)] as T;
   }
 
   /** Returns a subset that includes each element independently with the given probability. */

@@ -169,3 +169,9 @@ test('state on disk survives restarts, and must skip the commands that it has', 
   await assert.rejects(run(false), { check: 'determinism' });
   assert.deepEqual(dirs.filter(existsSync), []);
 });
+
+test('a query can be picked from a list that contains undefined', async () => {
+  const query = (random: SeededRandom) => random.pick([undefined]);
+  const { completedQueries } = await simulate({ ...CORRECT_SETUP, query, seed: 1, durationMs: 500, faults: [] });
+  assert.ok(completedQueries > 0);
+});
