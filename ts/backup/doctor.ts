@@ -85,12 +85,12 @@ export function* targetFindings(backup: BackupStatus): Generator<Finding> {
       remedy: 'Check the storage, and any rule that deletes objects. This warning ends when the chain expires.',
     };
   }
-  const unverifiedMs = verifiedAtMs === undefined ? 0 : nowMs - verifiedAtMs;
+  const unverifiedMs = nowMs - (verifiedAtMs ?? backup.ranges[0]?.fromMs ?? nowMs);
   if (ageMs !== undefined && unverifiedMs > 2 * fullEveryMs + STALE_AFTER_MS) {
     yield {
       code: 'backup-unverified',
       severity: 'warning',
-      summary: `the current chain was last verified ${formatDuration(unverifiedMs)} ago`,
+      summary: `the current chain has not been verified for ${formatDuration(unverifiedMs)}`,
       explanation: 'reading it back takes too long, so damaged contents would not be noticed in time.',
       remedy: 'Check the bandwidth between the leader and the target, or lengthen --full-every.',
     };

@@ -207,6 +207,7 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
   ],
   ['warning backup-damaged', diagnoseBackup({ damage: ['a file is damaged'] })],
   ['warning backup-unverified', diagnoseBackup({ ageMs: 0, verifiedAtMs: 1, nowMs: 1e10 })],
+  ['warning backup-unverified', diagnoseBackup({ ageMs: 0, ranges: [{ fromMs: 1, toMs: 1e10 }], nowMs: 1e10 })],
   ['ok backup-gap', diagnoseBackup({ gaps: [{ fromMs: 1, toMs: 2 }] })],
   ['warning check-overdue', diagnoseConsistency({ ageMs: 2_000 })],
   ['warning store-rebuilding', diagnoseWith({ damage: { replicasWithoutState: 1, conflicts: [] } })],
