@@ -130,8 +130,10 @@ export class BackupControlHandler {
     for (const [node, at] of this.#stoppingAt) if (clock.now() - at > STOPPING_MS) this.#stoppingAt.delete(node);
     this.#stoppingAt.set(stoppingNode, clock.now());
     const serving = ids.filter((id) => (id === cluster.nodeId || network.connected(id)) && !this.#stoppingAt.has(id));
-    const { voters } = confStateOf(conf);
-    return serving.length > 0 && 2 * voters.filter((id) => serving.includes(id)).length <= voters.length;
+    const lacksMajority = (set: readonly number[]): boolean =>
+      set.length > 0 && 2 * set.filter((id) => serving.includes(id)).length <= set.length;
+    const { voters, outgoing } = confStateOf(conf);
+    return serving.length > 0 && (lacksMajority(voters) || lacksMajority(outgoing));
   }
 
   #awaitPoint(id: number, isFull: boolean, { groupId }: ReplicaHandle): Promise<BackupControlReply> {
