@@ -35,7 +35,7 @@ export const ADVICE: Readonly<Record<ErrorCode, string>> = {
   ERAFT_WRONG_TYPE: 'use the Redis commands for the type of this key, or use another key',
   ERAFT_NOT_A_NUMBER: 'store a number under the key first, or use another key',
   ERAFT_OUT_OF_RANGE: 'check the current value, and use a smaller amount or value',
-  ERAFT_REDIS: 'Check the command and its arguments against docs/reference/redis-commands.md.',
+  ERAFT_REDIS: 'check the command and its arguments against docs/reference/redis-commands.md',
   ERAFT_VERSION: 'install the version named in the error message, or upgrade the older of client and server',
   ERAFT_WRONG_CLUSTER:
     'correct the endpoints or the peer list. If the cluster was replaced, create a new client. After a restore, make sure that every node was restored from the same backup',

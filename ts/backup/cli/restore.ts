@@ -2,7 +2,7 @@
 
 import type { CliCommand } from '../../cli/command.js';
 import { addClientFlags } from '../../cli/commands/client-options.js';
-import { rejectRepetition, tupleKeyOption } from '../../cli/commands/key-options.js';
+import { hexKeyOption, rejectRepetition, tupleKeyOption } from '../../cli/commands/key-options.js';
 import { typedArgument } from '../../cli/commands/number-options.js';
 import { bytes } from '../../cli/config/option-types.js';
 import { DIR_FLAGS, flagName } from '../../cli/config/options.js';
@@ -71,7 +71,7 @@ export function addRestoreCommand(program: CliCommand): void {
     .option('--peers <list>', 'all nodes of the new cluster, as id=host:port,…; omit for a standalone store')
     .option('--cluster-name <text>', 'the cluster name that eraft serve will use (default eraft)')
     .option('--prefix <prefix>', 'restore the keys that start with this into a running cluster', rejectRepetition)
-    .option('--hex-key', 'the prefix is hexadecimal')
+    .addOption(hexKeyOption('the prefix'))
     .addOption(tupleKeyOption())
     .option('--all', 'restore all keys into a running cluster')
     .option('--merge', 'create and overwrite keys, and keep those that the backup does not have')

@@ -12,6 +12,7 @@ import type { KeyRange } from '../../base/key-range.js';
 import { groupsOf } from '../../base/objects.js';
 import { CONCURRENT_COLLECTIONS, type CollectionWriter } from '../../cli/transfer/collection-parts.js';
 import type { CollectionType, KeyValue } from '../../client/key-value.js';
+import { boundsOf } from '../../client/range.js';
 import { contentDigest, copyCollection } from './collections.js';
 
 export interface RangeRestoreOptions {
@@ -150,10 +151,6 @@ export class RangeRestore {
     const { entries } = await this.#cluster.scan({ gte: key, lte: key, keysOnly: true, skipLocks: true }).page();
     return entries.length === 0 && (await this.#cluster.has(key));
   }
-}
-
-export function boundsOf({ first, end }: KeyRange): { gte: Uint8Array; lt?: Uint8Array } {
-  return { gte: first, ...(end.length > 0 && { lt: end }) };
 }
 
 /** Decides what to do with a key. A scan returns no elements, so an `unchanged` collection must still be compared. */

@@ -17,9 +17,10 @@ import type { TemporaryDirectory } from '../../cli/temporary-directory.js';
 import type { Client } from '../../client/client.js';
 import type { KeyValue } from '../../client/key-value.js';
 import { KeyValueClient } from '../../client/key-value-client.js';
+import { boundsOf } from '../../client/range.js';
 import { prepareCluster } from './empty-cluster.js';
 import { type Part, unpackParts } from './parts.js';
-import { boundsOf, noCounts, RangeRestore, type RestoreCounts } from './range-restore.js';
+import { noCounts, RangeRestore, type RestoreCounts } from './range-restore.js';
 import {
   type BackupFiles,
   describePoint,
