@@ -282,7 +282,7 @@ impl Engine {
     /// Writes the users file in the background.
     #[napi(catch_unwind)]
     pub fn save_users(&self, revision: f64, table: Uint8ArraySlice<'_>) -> Result<()> {
-        let revision = revision as u64;
+        let revision = to_u64("revision", revision)?;
         let table = table.to_vec();
         Ok(self
             .handle

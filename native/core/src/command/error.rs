@@ -10,8 +10,8 @@ pub enum BatchError {
     KeyEmpty,
     #[error("the key has {bytes} bytes; the limit is {max}", max = limits::KEY_BYTES_MAX)]
     KeyTooLarge { bytes: usize },
-    #[error("the value has {bytes} bytes; the limit is {max}", max = limits::VALUE_BYTES_MAX)]
-    ValueTooLarge { bytes: usize },
+    #[error("the value has {bytes} bytes; the limit is {max}")]
+    ValueTooLarge { bytes: usize, max: usize },
     #[error(
         "the request is too large ({bytes} bytes, {commands} commands); split it into smaller requests"
     )]

@@ -124,7 +124,10 @@ impl Header {
             (bytes, _) if bytes > key_max => Err(BatchError::KeyTooLarge { bytes }),
             (_, bytes) if bytes <= value_max => Ok(()),
             (_, bytes) if kind.is_range() => Err(BatchError::KeyTooLarge { bytes }),
-            (_, bytes) => Err(BatchError::ValueTooLarge { bytes }),
+            (_, bytes) => Err(BatchError::ValueTooLarge {
+                bytes,
+                max: value_max,
+            }),
         }
     }
 }

@@ -290,8 +290,7 @@ impl Maintainer {
     /// Returns true if the store should be flushed, and its deleted rows then compacted.
     fn poll_reclaimer(&self, will_flush: bool) -> bool {
         let reclaimer = &self.store.get().reclaimer;
-        !self.store.damage.is_store_damaged()
-            && reclaimer.lock().poll(self.clock.ms(), will_flush)
+        !self.store.damage.is_store_damaged() && reclaimer.lock().poll(self.clock.ms(), will_flush)
     }
 
     fn measure_compactions(&self) {
