@@ -219,6 +219,8 @@ fn a_power_loss_during_a_restore_never_exposes_partial_state() {
                     engine.recovered_state().log.conf,
                     Some((BACKUP_INDEX, NEW_RAFT_CONF.to_vec()))
                 );
+                let log = &engine.recovered_state().log;
+                assert_eq!(log.hard_state.term, log.compacted_term);
                 complete += 1;
             }
         }

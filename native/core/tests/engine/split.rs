@@ -164,6 +164,9 @@ fn assert_recovers_and_finishes(
         let is_child = log.group != GROUP_1;
         // A group has no state until its first entry, or the split that creates it, is applied.
         let has_state = applied.index > 0;
+        if is_child && has_state {
+            assert!(log.hard_state.term >= log.compacted_term);
+        }
         if has_state {
             // The state must be the same as when the scenario first applied this index.
             scenario.check_state_hash(&engine, log.group).unwrap();

@@ -39,11 +39,14 @@ pub(in crate::engine) fn apply_pending_log_bases(
     let mut changed = false;
     for (group, base) in store.pending_log_bases()? {
         let log = logs.iter().find(|log| log.group == group);
-        let is_log_before_base = log.is_none_or(|log| log.compacted_index < base.index);
-        if is_log_before_base && store.applied(group).index <= base.index {
-            wait_durable(submit_log_base(wal, group, &base))?;
-            // A replica's term must not be lower than its log's last term. A node that was restored
-            // from a backup has no term yet.
+        if store.applied(group).index <= base.index {
+            if log.is_none_or(|log| log.compacted_index < base.index) {
+                wait_durable(submit_log_base(wal, group, &base))?;
+                changed = true;
+            }
+            // A replica's term must not be lower than its log's last term. A split child, and a
+            // node that was restored from a backup, have no term at first. The base and the term
+            // are separate writes, so a crash can leave the base alone.
             if log.is_none_or(|log| log.hard_state.term < base.term) {
                 let state = HardState {
                     term: base.term,
@@ -51,8 +54,8 @@ pub(in crate::engine) fn apply_pending_log_bases(
                     commit: base.index,
                 };
                 wait_durable(wal.submit_hard_state(group, state))?;
+                changed = true;
             }
-            changed = true;
         }
         store.delete_log_base(group)?;
     }
