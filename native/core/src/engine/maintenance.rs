@@ -392,7 +392,9 @@ impl Maintainer {
     fn update_damage(&self) {
         let (store, damage) = (self.store.get(), &self.store.damage);
         damage.update(|record| {
-            if record.reason.is_none() {
+            // During a discard, `store` may be the old store or its placeholder, in which no group
+            // is marked as discarded. A store that is only stale has no `reason`.
+            if record.reason.is_none() && !record.is_discarding {
                 record.missing.retain(|group| store.is_discarded(*group));
             }
         });

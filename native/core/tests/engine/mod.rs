@@ -13,6 +13,7 @@ mod inspect;
 mod install;
 mod install_failures;
 mod lock;
+mod maintenance;
 mod memory_disk;
 mod merge;
 mod open;
