@@ -265,10 +265,10 @@ impl Maintainer {
         let mut last_probe = LastProbe::default();
         while !self.health.stopped() {
             self.scheduler.wait_for_request(&self.health);
-            let requests = self.take_due_work();
             if self.health.stopped() {
-                return;
+                return; // `on_close` takes the remaining requests
             }
+            let requests = self.take_due_work();
             self.write_requested_files(&requests);
             self.disk_space
                 .probe_quota(&mut last_probe, self.clock.ms());
@@ -289,8 +289,11 @@ impl Maintainer {
 
     /// Returns true if the store should be flushed, and its deleted rows then compacted.
     fn poll_reclaimer(&self, will_flush: bool) -> bool {
-        let reclaimer = &self.store.get().reclaimer;
-        !self.store.damage.is_store_damaged() && reclaimer.lock().poll(self.clock.ms(), will_flush)
+        if self.store.damage.is_store_damaged() {
+            return false;
+        }
+        let store = self.store.get();
+        store.reclaimer.lock().poll(self.clock.ms(), will_flush)
     }
 
     fn measure_compactions(&self) {

@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 
 use crate::support::batches::GROUP;
 use crate::support::data_dirs::DataDir;
-use crate::support::snapshots::try_await_response;
 use crate::support::test_engine::{TestEngine, put};
 
 /// Each repetition gives the threads another chance to interleave.
@@ -34,11 +33,22 @@ fn the_groups_of_an_undamaged_store_that_is_discarded_stay_missing() {
                 }
             });
             let discard = |tag| engine.submit_snapshot_request(SnapshotRequest::DiscardStore, tag);
-            let outcome = try_await_response(&engine, engine.start_request(discard));
+            let outcome = engine.request_and_wait(discard);
             is_done.store(true, Ordering::Relaxed);
             outcome.unwrap();
         });
         let damage: Value = serde_json::from_str(&engine.damage_json().unwrap()).unwrap();
         assert_eq!(damage["missing"], json!([GROUP]));
+    }
+}
+
+#[test]
+fn a_rollback_that_is_suspected_just_before_closing_is_remembered() {
+    for _ in 0..REPETITIONS {
+        let engine = engine_with_one_entry();
+        engine
+            .set_rollback_suspected("a peer knows a later start")
+            .unwrap();
+        assert!(engine.restart().recovered_state().log.damage.is_some());
     }
 }
