@@ -524,14 +524,17 @@ impl Writer {
         };
         let segment = Segment::new(number, path, &spare.file, spare.bytes);
         self.active_mut().segment = segment.clone();
+        // Seal first, because publishing can retire the old segment. The preallocator must then see
+        // its final size, and no reference from the writer.
+        let sealed = old_segment.map(|old_segment| seal(old_segment, old_position));
         publish_segment(shared, segment, &checkpoint);
         // After each rotation, check whether the oldest segment can be freed by copying its live
         // records to the end of the WAL.
         self.rewrite = RewriteState::Due;
         // The checkpoint needs no mark, because it was durable before the file was renamed.
         self.needs_mark = false;
-        if let Some(old_segment) = old_segment {
-            match seal(old_segment, old_position) {
+        if let Some(sealed) = sealed {
+            match sealed {
                 // The seal is optional: it only helps to detect a lost segment.
                 Err(error) if error.is_resource_exhausted() => {}
                 result => result?,
