@@ -111,7 +111,8 @@ impl Preallocator {
                 shared
                     .wake_preallocator
                     .wait_for(&mut state, DISK_FULL_RETRY);
-            } else if state.retired.is_empty() && !state.spares.is_empty() {
+            } else if state.retired.is_empty() && !state.spares.is_empty() && !state.store_disk_full
+            {
                 shared.wake_preallocator.wait(&mut state);
             }
         }
