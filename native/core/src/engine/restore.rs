@@ -228,6 +228,10 @@ fn clear_unfinished_restore(fs: &dyn FileSystem, dir: &Path) -> Result<(), Engin
     for path in paths.iter().filter(|path| **path != marker) {
         remove(path)?;
     }
+    // A power loss must not bring files back once the marker is gone.
+    for directory in [dir.join(LOG_DIR), dir.join(STORE_DIR), dir.to_path_buf()] {
+        unless_missing(&directory, fs.sync_dir(&directory))?;
+    }
     remove_restore_marker(fs, dir)
 }
 
