@@ -71,18 +71,7 @@ pub fn restore_data_dir(
     let applied = headers.iter().map(applied_position_of);
     let applied = applied.reduce(AppliedPosition::max_with);
     check_restorable(applied.unwrap_or_default(), &conf, chain.full)?;
-    // The id of the last file's first snapshot identifies the backup.
-    let mut origin_id = headers[0].id;
-    if !chain.increments.is_empty() {
-        // Chains from different full backups give the same keys, but not the same timers and lock
-        // holders, so such replicas would diverge.
-        let full_id = Reader::open_all(&*fs, chain.full)?[0].header().id;
-        origin_id = xor_with_origin_id(full_id, origin_id);
-    }
-    // Nodes that were restored with different options have different data. Each option flips one
-    // bit of the id, so that they cannot form one cluster.
-    origin_id[15] ^=
-        u8::from(deadlines == Deadlines::Remaining) | (u8::from(locks == Locks::Drop) << 1);
+    let origin_id = origin_id_of(&*fs, &chain, headers[0].id, deadlines, locks)?;
     create_cluster_dir(options, node_id, bootstrap_id, origin_id, |store| {
         // Each shard is loaded as a temporary group. These groups all store their client keys in
         // the keyspace of `merged`, which the meta group finally takes over.
@@ -99,6 +88,29 @@ pub fn restore_data_dir(
     })
 }
 
+/// Returns an id that is equal on exactly those nodes that restore the same data. `backup_id` is the
+/// id of the first snapshot in the chain's last file.
+fn origin_id_of(
+    fs: &dyn FileSystem,
+    chain: &BackupChain<'_>,
+    backup_id: [u8; 16],
+    deadlines: Deadlines,
+    locks: Locks,
+) -> Result<[u8; 16], EngineError> {
+    let mut origin_id = backup_id;
+    if !chain.increments.is_empty() {
+        // Chains from different full backups give the same keys, but not the same timers and lock
+        // holders, so such replicas would diverge.
+        let full_id = Reader::open_all(fs, chain.full)?[0].header().id;
+        origin_id = xor_with_origin_id(full_id, origin_id);
+    }
+    // Nodes that were restored with different options have different data. Each option flips one
+    // bit of the id, so that they cannot form one cluster.
+    origin_id[15] ^=
+        u8::from(deadlines == Deadlines::Remaining) | (u8::from(locks == Locks::Drop) << 1);
+    Ok(origin_id)
+}
+
 fn load_full_backup(
     store: &Store,
     merged: &StagedState,
@@ -107,8 +119,8 @@ fn load_full_backup(
     for mut shard in shards {
         let (group, key_range) = (shard.header().group, key_range_of(shard.header()));
         // Only the meta group's own rows, such as the user accounts, are kept.
-        let staged = store.stage_shard_for_merge(merged, &key_range, group == META_GROUP);
-        load_snapshot(store, group, &staged?, &mut shard)?;
+        let staged = store.stage_shard_for_merge(merged, &key_range, group == META_GROUP)?;
+        load_snapshot(store, group, &staged, &mut shard)?;
     }
     Ok(())
 }
@@ -122,7 +134,10 @@ pub(super) fn check_restorable(
 ) -> Result<(), EngineError> {
     let reject = |message: String| Err(EngineError::new(ErrorCode::Config, message));
     if conf.len() > CONF_BYTES_MAX {
-        return reject("the membership configuration is too large".to_owned());
+        let bytes = conf.len();
+        return reject(format!(
+            "the membership configuration has {bytes} bytes; the limit is {CONF_BYTES_MAX}"
+        ));
     }
     if applied.revision >= BACKUP_REVISION_LIMIT {
         let source = source.display();
@@ -134,8 +149,9 @@ pub(super) fn check_restorable(
 }
 
 /// Formats `options.dir`, which must be missing or empty, for a node of a new cluster. `populate`
-/// writes the initial state to the store and returns the Raft configuration. The random `origin_id`
-/// distinguishes this cluster from others with the same name and initial members.
+/// writes the initial state to the store and returns the Raft configuration. `origin_id` must be
+/// equal on all initial members. It distinguishes their cluster from others with the same name and
+/// members.
 pub(super) fn create_cluster_dir(
     options: Options,
     node_id: u32,
