@@ -114,18 +114,24 @@ fn preserving_tables(
     store_dir: &Path,
     open_dir: impl FnOnce() -> Result<(OpenedDir, Vec<GroupRecovery>), EngineError>,
 ) -> Result<(OpenedDir, Vec<GroupRecovery>), EngineError> {
-    let links = unlisted_tables::link_all(store_dir);
+    unlisted_tables::link_all(store_dir);
     let opened = open_dir();
-    match &opened {
-        Ok((dir, _)) if !dir.store.damage.is_store_damaged() => {
-            unlisted_tables::remove_all(store_dir)
-        }
-        // The output of an interrupted compaction may fill the disk, and must not fail the next
-        // start.
-        Err(error) if is_disk_full(error) => unlisted_tables::unlink(store_dir, links),
-        _ => unlisted_tables::keep_deleted(store_dir),
+    if matches!(&opened, Ok((dir, _)) if !dir.store.damage.is_store_damaged()) {
+        unlisted_tables::remove_all(store_dir);
+        return opened;
     }
-    opened
+    match (opened, unlisted_tables::keep_deleted(store_dir)) {
+        // The kept tables are usually the output of an interrupted compaction, but they are the
+        // only copy of the data if the manifest was truncated.
+        (Err(error), Some(kept)) if is_disk_full(&error) => Err(EngineError::detailed(
+            error.code,
+            "cannot open the store on a full disk",
+            &error.message,
+            &format!("you can also move {} to another disk", kept.display()),
+            "no acknowledged write was affected",
+        )),
+        (opened, _) => opened,
+    }
 }
 
 fn open_locked(
@@ -420,15 +426,17 @@ mod tests {
     use crate::engine::os_error::io_error;
 
     #[test]
-    fn a_start_that_fails_on_a_full_disk_keeps_no_deleted_table() {
+    fn a_start_that_fails_on_a_full_disk_keeps_deleted_tables_and_names_their_directory() {
         let dir = tempfile::tempdir().unwrap();
         let table = dir.path().join("000001.sst");
         std::fs::write(&table, "the output of an interrupted compaction").unwrap();
-        let _ = preserving_tables(dir.path(), || {
+        let opened = preserving_tables(dir.path(), || {
             std::fs::remove_file(&table).unwrap();
             let error = std::io::Error::from_raw_os_error(libc::ENOSPC);
             Err(io_error(dir.path(), &error))
         });
-        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+        let kept = dir.path().join("unlisted");
+        assert!(kept.join("000001.sst").exists());
+        assert!(opened.is_err_and(|error| error.message.contains(kept.to_str().unwrap())));
     }
 }

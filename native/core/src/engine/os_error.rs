@@ -53,6 +53,7 @@ pub(super) fn startup_error(dir: &Path, action: &str, error: EngineError) -> Eng
         &remedy(error.errno, Some(dir)),
         "this attempt lost no data, and the next start resumes it",
     )
+    .with_errno(error.errno)
 }
 
 /// Also recognizes a full disk while a directory is being opened, which is reported as ERAFT_IO.

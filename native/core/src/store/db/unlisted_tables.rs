@@ -11,28 +11,19 @@ use std::path::{Path, PathBuf};
 
 const DIR: &str = "unlisted";
 
-/// Call this before the store is opened. Returns the new links.
-pub fn link_all(store: &Path) -> Vec<PathBuf> {
+/// Call this before the store is opened.
+pub fn link_all(store: &Path) {
     keep_deleted(store); // an earlier start may have crashed
     let dir = store.join(DIR);
     let _ = DirBuilder::new().mode(0o700).create(&dir);
-    let link = |table: DirEntry| {
-        let path = dir.join(table.file_name());
-        fs::hard_link(table.path(), &path).is_ok().then_some(path)
-    };
-    tables_in(store).filter_map(link).collect()
-}
-
-/// Undoes `link_all`. The tables that earlier starts have kept remain.
-pub fn unlink(store: &Path, links: Vec<PathBuf>) {
-    for link in links {
-        let _ = fs::remove_file(link);
+    for table in tables_in(store) {
+        let _ = fs::hard_link(table.path(), dir.join(table.file_name()));
     }
-    let _ = fs::remove_dir(store.join(DIR));
 }
 
 /// Removes the links of the tables that the store still has, and keeps those of deleted ones.
-pub fn keep_deleted(store: &Path) {
+/// Returns their directory, if any are kept.
+pub fn keep_deleted(store: &Path) -> Option<PathBuf> {
     let dir = store.join(DIR);
     for table in tables_in(&dir) {
         let inode_in = |dir: &Path| Some(fs::metadata(dir.join(table.file_name())).ok()?.ino());
@@ -40,7 +31,8 @@ pub fn keep_deleted(store: &Path) {
             let _ = fs::remove_file(table.path());
         }
     }
-    let _ = fs::remove_dir(dir);
+    let _ = fs::remove_dir(&dir);
+    dir.exists().then_some(dir)
 }
 
 pub fn remove_all(store: &Path) {
