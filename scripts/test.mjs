@@ -78,9 +78,12 @@ class TestRun {
     return !error;
   }
 
-  /** Runs an npm script as a check, and shows its output. */
+  /** Runs an npm script, which counts as one test, and shows its output. */
   async script(name, ...args) {
-    if (this.#canRun(name)) await this.check(name, () => run('npm', ['run', name, '--', ...args], { show: true }));
+    if (!this.#canRun(name)) return;
+    const { error } = await this.#step(name, () => run('npm', ['run', name, '--', ...args], { show: true }));
+    if (error) this.#fail(name, describe(error));
+    else this.#passedTests++;
   }
 
   async cargoTest(...args) {
