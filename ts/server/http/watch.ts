@@ -65,6 +65,8 @@ export async function watch(exchange: Exchange, context: HttpContext): Promise<H
       isWaitingForChanges = true;
     }
   } catch (error) {
+    if (!response.started && closing.aborted)
+      throw new EraftError('ERAFT_UNAVAILABLE', 'the server is shutting down; watch on another node');
     // The watch (`kv.watch`) reports invalid options as a TypeError or RangeError.
     if (!response.started)
       throw error instanceof TypeError || error instanceof RangeError ? badRequest(error.message) : error;
