@@ -245,8 +245,8 @@ export class UwsBackendResponse implements BackendResponse {
   }
 
   /**
-   * Passes chunks to the library until it has to buffer one. Only another write shows whether that buffer has drained,
-   * and resets the library's timeout. Such a write has one byte, so that a slow client cannot make the buffer grow.
+   * Passes chunks to the library until it has to buffer one. Only another write flushes that buffer, shows whether it
+   * has drained, and resets the library's timeout. That write has one byte, so a slow client cannot grow the buffer.
    */
   #writeUnsent(): void {
     for (let chunk = this.#unsent.shift(); chunk !== undefined; chunk = this.#unsent.shift()) {
