@@ -38,12 +38,12 @@ export type ReservePolicy = (command: DecodedCommand) => number;
 type GrowthRules = Pick<KvFeatures, 'checksOwnGrowth'> & { readonly reservePolicy: ReservePolicy };
 
 export class GrowthLimiter {
-  readonly #cluster: Pick<ClusterView, 'links' | 'shardMap'>;
+  readonly #cluster: Pick<ClusterView, 'links' | 'nodeReports' | 'shardMap'>;
   readonly #replica: Pick<ReplicaView, 'latestConf'>;
   readonly #rules: GrowthRules;
 
   constructor(
-    cluster: Pick<ClusterView, 'links' | 'shardMap'>,
+    cluster: Pick<ClusterView, 'links' | 'nodeReports' | 'shardMap'>,
     replica: Pick<ReplicaView, 'latestConf'>,
     rules: GrowthRules,
   ) {
@@ -54,20 +54,22 @@ export class GrowthLimiter {
 
   /** Returns true if a quorum of the shard's voters has room for `bytes`, or if all reachable voters have. */
   hasRoomFor(bytes: number): boolean {
-    const { links } = this.#cluster;
-    return bytes <= links.leastRoomBytes || this.#doVotersHaveSpace((node) => links.roomBytesOf(node) >= bytes);
+    const { nodeReports } = this.#cluster;
+    return (
+      bytes <= nodeReports.leastRoomBytes || this.#doVotersHaveSpace((node) => nodeReports.roomBytesOf(node) >= bytes)
+    );
   }
 
   /** The free part of the reserve that a quorum of the voters has at least. Infinity if they have room. */
   get reserveLeftBytes(): number {
-    const leftOn = (node: number) => this.#cluster.links.reserveOf(node)?.leftBytes ?? Number.POSITIVE_INFINITY;
+    const leftOn = (node: number) => this.#cluster.nodeReports.reserveOf(node)?.leftBytes ?? Number.POSITIVE_INFINITY;
     const candidates = this.#replica.latestConf.allVoters.map((id) => leftOn(nodeOf(id)));
     return Math.max(0, ...candidates.filter((bytes) => this.#doVotersHaveSpace((node) => leftOn(node) >= bytes)));
   }
 
   /** False while every node has room, so that `restrict` changes no batch. */
   get mayRestrict(): boolean {
-    return this.#cluster.links.leastRoomBytes <= 0;
+    return this.#cluster.nodeReports.leastRoomBytes <= 0;
   }
 
   /** Returns what to propose instead of the valid batch `body`, or undefined if it may be proposed as it is. */
@@ -98,14 +100,17 @@ export class GrowthLimiter {
 
   /** A participant cannot refuse the writes of a committed transaction, so the coordinator checks for it. */
   #hasRoomAt(key: Uint8Array): boolean {
-    const { links, shardMap } = this.#cluster;
-    return this.#doNodesHaveSpace(shardMap.shardOf(toLatin1(key))?.nodes ?? [], (node) => links.roomBytesOf(node) > 0);
+    const { nodeReports, shardMap } = this.#cluster;
+    return this.#doNodesHaveSpace(
+      shardMap.shardOf(toLatin1(key))?.nodes ?? [],
+      (node) => nodeReports.roomBytesOf(node) > 0,
+    );
   }
 
   #mayUseReserve(command: DecodedCommand): boolean {
     const share = this.#rules.reservePolicy(command);
     const hasEnoughLeft = (node: number): boolean => {
-      const reserve = this.#cluster.links.reserveOf(node);
+      const reserve = this.#cluster.nodeReports.reserveOf(node);
       return reserve === undefined || reserve.leftBytes >= (1 - share) * reserve.bytes;
     };
     return share > 0 && this.#doVotersHaveSpace(hasEnoughLeft);

@@ -421,7 +421,7 @@ export class KvService implements MultiRaftService {
   }
 
   get isAnyDiskFull(): boolean {
-    return this.#deps.cluster.links.leastRoomBytes === 0;
+    return this.#deps.cluster.nodeReports.leastRoomBytes === 0;
   }
 
   /** True if this node is in contact with the quorum of a shard that holds client keys. */

@@ -12,6 +12,7 @@ import type { StorageProgress } from '../storage/index.js';
 import type { Components } from './components.js';
 import type { Membership, MembershipState } from './membership/membership.js';
 import type { LinkMonitor } from './peers/link-monitor.js';
+import type { NodeReports } from './peers/node-reports.js';
 import type { PeerInfo, PeerTable } from './peers/peer-table.js';
 import type { ReplicaView } from './replica-handle.js';
 import type { Scheduler } from './scheduler.js';
@@ -36,19 +37,7 @@ export type MembershipView = Readonly<
 >;
 
 export type LinkView = Readonly<
-  Pick<
-    LinkMonitor,
-    | 'canReach'
-    | 'relayTo'
-    | 'hasSlowLinkOrDisk'
-    | 'ackTimeMs'
-    | 'slowRoundTripMs'
-    | 'fasterLeaders'
-    | 'replicationFaultOf'
-    | 'roomBytesOf'
-    | 'reserveOf'
-    | 'leastRoomBytes'
-  >
+  Pick<LinkMonitor, 'canReach' | 'relayTo' | 'hasSlowLinkOrDisk' | 'ackTimeMs' | 'slowRoundTripMs' | 'fasterLeaders'>
 >;
 
 export interface RunState {
@@ -63,6 +52,7 @@ export class ClusterView {
   readonly shardMap: ShardMapView;
   /** The state and the round-trip times of the links between nodes. */
   readonly links: LinkView;
+  readonly nodeReports: Pick<NodeReports, 'replicationFaultOf' | 'roomBytesOf' | 'reserveOf' | 'leastRoomBytes'>;
   readonly peers: ReadonlyMap<ReplicaId, Readonly<PeerInfo>>;
   readonly hasBrokenLink: (node: number) => boolean;
 
@@ -79,6 +69,7 @@ export class ClusterView {
     this.metaReplica = sources.admission.metaReplica;
     this.shardMap = sources.shardMap;
     this.links = sources.links;
+    this.nodeReports = sources.nodeReports;
     this.peers = sources.peerTable.peers;
     this.hasBrokenLink = (node) => sources.partitionDetector.hasBrokenLink(node);
     this.electionTimeoutMs = sources.times.electionTimeoutMs;

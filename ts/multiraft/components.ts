@@ -20,6 +20,7 @@ import type { PeerView } from './membership/conf-entries.js';
 import { LaggingFollowers } from './peers/catch-up.js';
 import { ControlMessageSender } from './peers/control-messages.js';
 import { LinkMonitor } from './peers/link-monitor.js';
+import { NodeReports } from './peers/node-reports.js';
 import { Outbox } from './peers/outbox.js';
 import { PartitionDetector } from './peers/partial-partition.js';
 import { PeerTable } from './peers/peer-table.js';
@@ -53,8 +54,17 @@ export function createComponents(options: ComponentOptions) {
   const confirmLocalCopy: ConfirmationsOptions['confirmLocalCopy'] = (request) => storeRepair.confirmCopy(request);
   const shared = { ...createSharedComponents(options), confirmLocalCopy };
   const { storage, limits, scheduler, shardMap, isConnected } = shared;
+  const nodeReports: NodeReports = new NodeReports({
+    ...shared,
+    replicationFault: () => replicationMonitor.fault,
+    durablePosition: () => scheduler.durablePosition,
+    roomBytes: () => scheduler.progress.roomBytes,
+    compactionBacklog: () => scheduler.progress.compactionBacklog,
+    reserve: () => ({ bytes: scheduler.progress.reserveBytes, leftBytes: scheduler.progress.reserveLeftBytes }),
+  });
   const createReplica = replicaFactory(
     shared,
+    nodeReports,
     () => admission,
     () => links,
   );
@@ -66,6 +76,7 @@ export function createComponents(options: ComponentOptions) {
     admission,
     metaReplica,
     createReplica,
+    nodeReports,
     nodes: () => membership.ids,
     connectedPeers: () => membership.ids.filter(isConnected),
     find: (group: number) => scheduler.find(group),
@@ -76,12 +87,7 @@ export function createComponents(options: ComponentOptions) {
   const replicationMonitor = new ReplicationMonitor({ ...deps, lostGroups: () => lifecycle.lostGroups });
   const links: LinkMonitor = new LinkMonitor({
     ...deps,
-    replicationFault: () => replicationMonitor.fault,
     onRelayChange: (node, hasRelay) => (hasRelay ? shardMap.onNodeReachable(node) : shardMap.onNodeUnreachable(node)),
-    durablePosition: () => scheduler.durablePosition,
-    roomBytes: () => scheduler.progress.roomBytes,
-    compactionBacklog: () => scheduler.progress.compactionBacklog,
-    reserve: () => ({ bytes: scheduler.progress.reserveBytes, leftBytes: scheduler.progress.reserveLeftBytes }),
   });
   const { checkIntervalMs } = limits;
   const staleStore = new StaleStoreDetector({ ...deps, links, progress: () => scheduler.progress });
@@ -145,12 +151,13 @@ function createSharedComponents(options: ComponentOptions) {
 /** `admission` and `links` are functions, because the meta replica is created before these components exist. */
 function replicaFactory(
   shared: ReturnType<typeof createSharedComponents> & ConfirmationsOptions,
+  nodeReports: NodeReports,
   admission: () => Admission,
   links: () => LinkMonitor,
 ) {
   const { nodeId, storage, tags, scheduler, controlMessages, peerTable, isConnected } = shared;
   const { requestNetworkFlush } = scheduler;
-  const roomBytesOf = (node: number) => links().roomBytesOf(node);
+  const roomBytesOf = (node: number) => nodeReports.roomBytesOf(node);
   const peers: PeerView = {
     isConnected: (member) => isConnected(nodeOf(member)),
     levelMaxOf: (member) => (isConnected(nodeOf(member)) ? peerTable.infoOf(nodeOf(member)).levelMax : 0),
@@ -172,10 +179,10 @@ function replicaFactory(
     leases,
     confirmations: shared,
     roomBytesOf,
-    compactionBacklogOf: (node) => links().compactionBacklogOf(node),
+    compactionBacklogOf: (node) => nodeReports.compactionBacklogOf(node),
     // A group with only system keys never falls behind: they take little space, and include revoked credentials.
     shouldFallBehind: (groupId, raft, isFallingBehind) =>
-      shared.shardMap.find(groupId)?.system !== true && shouldFallBehind(raft, links(), isFallingBehind),
+      shared.shardMap.find(groupId)?.system !== true && shouldFallBehind(raft, links(), roomBytesOf, isFallingBehind),
   };
   return (init: ReplicaInit): Replica => {
     const streams = new StorageSnapshotStreams(storage.snapshots, init.groupId, tags);

@@ -47,11 +47,12 @@ export function isUnhealthy(health: Health): health is 'full' | 'stalled' {
  */
 export function shouldFallBehind(
   { conf, leader, leaderCommit, lastIndex }: RaftNode,
-  links: Pick<LinkMonitor, 'canReach' | 'roomBytesOf'>,
+  links: Pick<LinkMonitor, 'canReach'>,
+  roomBytesOf: (node: number) => number,
   isFallingBehind: boolean,
 ): boolean {
   const isReachable = (voter: number): boolean => links.canReach(nodeOf(voter));
-  if (conf.voteResult((voter) => isReachable(voter) && links.roomBytesOf(nodeOf(voter)) > 0) === 'won') return true;
+  if (conf.voteResult((voter) => isReachable(voter) && roomBytesOf(nodeOf(voter)) > 0) === 'won') return true;
   return isFallingBehind && leader !== 0 && leaderCommit > lastIndex && conf.allVoters.every(isReachable);
 }
 

@@ -149,7 +149,7 @@ export class PlacementHandler {
       return `${TIMEOUT_PREFIX}: the network or disk of node ${request.node} is, or recently was, too slow for a leader. Run eraft doctor`;
     const nodes = request.type === 'move' ? request.nodes : [request.node];
     const full = nodes.find((id) => {
-      const roomBytes = cluster.links.roomBytesOf(id);
+      const roomBytes = cluster.nodeReports.roomBytesOf(id);
       return request.type === 'lead' ? roomBytes === 0 : descriptor && !hasRoomForShard({ id, roomBytes }, descriptor);
     });
     if (full !== undefined)
@@ -237,7 +237,7 @@ export class PlacementHandler {
   /** Describes each node, as input to the placement controller. */
   #describeNodes(): PlanNode[] {
     const { cluster, limits } = this.#deps;
-    const { links } = cluster;
+    const { links, nodeReports } = cluster;
     const { ids } = cluster.membership;
     const eligible = new Set(ids.filter((id) => this.isEligible(id)));
     // The replicas of a node that stays unreachable or must not vote are replaced, but only if enough eligible nodes
@@ -257,7 +257,7 @@ export class PlacementHandler {
         drainsOnlyIfSafe: !shouldBeReplaced && removal?.force === false,
         isHealthy: eligible.has(id),
         // Rounded, because each change causes a new plan.
-        roomBytes: Number(links.roomBytesOf(id).toPrecision(2)),
+        roomBytes: Number(nodeReports.roomBytesOf(id).toPrecision(2)),
         isUnreachable: !this.#isReachable(id),
         isPartiallyPartitioned: cluster.hasBrokenLink(id),
         ackTimesMs: links.hasSlowLinkOrDisk

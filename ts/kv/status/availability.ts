@@ -44,11 +44,11 @@ function faultIn({ group }: Group, fault: ReplicationFault | undefined): string 
 export function countImpairedShards(
   cluster: ClusterView,
 ): Pick<MetricsSnapshot, 'shardsUnavailable' | 'shardsUnderReplicated'> {
-  const { links, nodeId, replicationFault, isStopped } = cluster;
+  const { links, nodeReports, nodeId, replicationFault, isStopped } = cluster;
   const faultOf = (node: number): ReplicationFault | undefined => {
     // The view of a stopped node is frozen, so it must not vouch for its peers.
     if (isStopped || !links.canReach(node)) return UNREACHABLE;
-    return node === nodeId ? replicationFault : links.replicationFaultOf(node);
+    return node === nodeId ? replicationFault : nodeReports.replicationFaultOf(node);
   };
   const { meta, shards } = groupsOf(cluster);
   const unknown = Number(hasUnknownShards(cluster));

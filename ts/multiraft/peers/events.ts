@@ -47,8 +47,8 @@ export class PeerEvents implements NetworkHandler {
   }
 
   hello(to: number): PeerHello {
-    const { admission, links } = this.#options;
-    return { ...admission.hello(to), knownDurablePosition: links.durablePositionOf(to) };
+    const { admission, nodeReports } = this.#options;
+    return { ...admission.hello(to), knownDurablePosition: nodeReports.durablePositionOf(to) };
   }
 
   validateHello(hello: PeerHello, dialled: number | null): Refusal | null {

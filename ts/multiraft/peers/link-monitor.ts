@@ -1,19 +1,17 @@
 // Measures the links between nodes. Every node pings its peers once per second, and each ping lists the sender's own
-// working links and the latency of its disk. So a node knows those of all its peers, and can tell:
+// working links and the latency of its disk. So a node knows the links and disks of all its peers, and can tell:
 //
 // - which peer can relay requests to a node that is not reachable directly (ts/kv/routing/forwarder.ts);
 // - whether another voter would complete writes much sooner (slow-leader.ts).
 //
 // These measurements affect only routing and the choice of leaders, never the safety of Raft. Pings also carry the
-// durable positions by which a rollback is detected (ts/multiraft/membership/durable-position.ts), the room on the
-// sender's disk (ts/kv/growth.ts), and its compaction backlog (ts/multiraft/log/write-pacer.ts).
+// nodes' reports about their storage, which node-reports.ts creates and keeps.
 import { fasterLeaders, SLOW_LATENCY_MS } from '../../placement/leader-latency.js';
-import type { ControlMessage, DiskReserve, LinkReport } from '../../proto/control-messages.js';
+import type { ControlMessage, LinkReport } from '../../proto/control-messages.js';
 import { META_GROUP } from '../../proto/frame.js';
-import type { DurablePosition } from '../../proto/peer-hello.js';
-import type { ReplicationFault } from '../../proto/replication.js';
 import type { SyncTimer } from '../log/sync-timer.js';
 import type { ControlMessageSender } from './control-messages.js';
+import type { NodeReports } from './node-reports.js';
 
 const PING_INTERVAL_MS = 1_000;
 /** A link does not count as working after this time without a pong, even if its connection is still open. */
@@ -42,12 +40,7 @@ export interface LinkMonitorOptions {
   readonly isConnected: (node: number) => boolean;
   /** Called when a disconnected node gains or loses its relay. Must be idempotent: a gain is repeated each interval. */
   readonly onRelayChange: (node: number, hasRelay: boolean) => void;
-  /** Returns this node's durable position, or undefined if it has written no entry since it started. */
-  readonly durablePosition: () => DurablePosition | undefined;
-  readonly replicationFault: () => ReplicationFault | undefined;
-  readonly roomBytes: () => number;
-  readonly reserve: () => DiskReserve;
-  readonly compactionBacklog: () => number;
+  readonly nodeReports: Pick<NodeReports, 'hasSpaceChanged' | 'takeOwnReport' | 'onReport' | 'updatePeers'>;
 }
 
 class Latency {
@@ -78,23 +71,16 @@ class Latency {
 /** The measurements of the link from this node to one peer. */
 class Link {
   /** The last time at which the peer was found connected, or at which monitoring began. */
-  connectedAt: number;
+  lastSeenConnectedAt: number;
   /** The links that the peer listed in its last ping. */
   peerLinks: readonly LinkReport[] = [];
+  /** The latency of the peer's disk. It does not depend on the connection, and so outlasts it. */
   peerSyncMs: number | undefined;
-  /** The fault that the peer reported in its last ping. */
-  replicationFault: ReplicationFault | undefined;
-  /** The last position that the peer has reported. It outlasts the connection. */
-  durablePosition: DurablePosition | undefined;
   readonly roundTrip = new Latency();
-  /** A peer is assumed to have room until it reports otherwise. */
-  roomBytes = Number.POSITIVE_INFINITY;
-  reserve: DiskReserve | undefined;
-  compactionBacklog = 0;
   #lastPongAt: number;
 
   constructor(now: number) {
-    this.connectedAt = now;
+    this.lastSeenConnectedAt = now;
     this.#lastPongAt = now;
   }
 
@@ -112,8 +98,6 @@ class Link {
   onDisconnected(now: number): void {
     this.peerLinks = [];
     this.roundTrip.clearSamples();
-    this.replicationFault = undefined;
-    this.compactionBacklog = 0;
     this.#lastPongAt = now; // A new connection gets the full time for its first pong.
   }
 }
@@ -129,8 +113,6 @@ export class LinkMonitor {
   /** For each disconnected node that a peer can reach, that peer. */
   #relays = new Map<number, number>();
   #lastPingAt = Number.NEGATIVE_INFINITY;
-  #reportedSpace = { roomBytes: 0, reserveLeftBytes: 0 };
-  #leastPeerRoomBytes = Number.POSITIVE_INFINITY;
 
   constructor(options: LinkMonitorOptions) {
     this.#options = options;
@@ -156,7 +138,10 @@ export class LinkMonitor {
     return ms !== undefined && ms >= SLOW_LATENCY_MS ? ms : undefined;
   }
 
-  /** An `AckTimeLookup` for any two nodes. It uses the higher of the round-trip times that they have reported. */
+  /**
+   * Returns how long node `from` waits for node `to` to acknowledge an entry, or undefined if their link has not been
+   * measured. It uses the higher of the round-trip times that the two nodes have reported.
+   */
   ackTimeMs(from: number, to: number): number | undefined {
     if (from === to) return this.#syncMsOf(to);
     const [forward, back] = [this.#reportedMs(from, to), this.#reportedMs(to, from)];
@@ -169,37 +154,6 @@ export class LinkMonitor {
     return fasterLeaders(leader, voters, (from, to) => this.ackTimeMs(from, to));
   }
 
-  replicationFaultOf(peer: number): ReplicationFault | undefined {
-    return this.#links.get(peer)?.replicationFault;
-  }
-
-  roomBytesOf(node: number): number {
-    if (node === this.#options.nodeId) return this.#options.roomBytes();
-    return this.#links.get(node)?.roomBytes ?? Number.POSITIVE_INFINITY;
-  }
-
-  /** Returns the node's `StorageProgress.compactionBacklog`, or zero if it is not connected. */
-  compactionBacklogOf(node: number): number {
-    if (node === this.#options.nodeId) return this.#options.compactionBacklog();
-    return this.#links.get(node)?.compactionBacklog ?? 0;
-  }
-
-  /** Returns undefined while the node has room, and so has not started to use its reserve. */
-  reserveOf(node: number): DiskReserve | undefined {
-    const { nodeId, roomBytes, reserve } = this.#options;
-    if (node !== nodeId) return this.#links.get(node)?.reserve;
-    return roomBytes() === 0 ? reserve() : undefined;
-  }
-
-  /** The room on the fullest disk of the cluster. */
-  get leastRoomBytes(): number {
-    return Math.min(this.#leastPeerRoomBytes, this.#options.roomBytes());
-  }
-
-  durablePositionOf(peer: number): DurablePosition | undefined {
-    return this.#links.get(peer)?.durablePosition;
-  }
-
   onControlMessage(from: number, message: LinkMessage, now: number): void {
     const link = this.#links.get(from);
     if (message.type === 'pong') link?.onPong(message.sentAt, now);
@@ -207,38 +161,31 @@ export class LinkMonitor {
       if (link !== undefined) {
         link.peerLinks = message.links;
         link.peerSyncMs = message.syncMs;
-        link.replicationFault = message.replicationFault;
-        link.roomBytes = message.roomBytes;
-        link.reserve = message.reserve;
-        link.compactionBacklog = Math.min((message.backlogPercent ?? 0) / 100, 1);
-        this.#leastPeerRoomBytes = Math.min(this.#leastPeerRoomBytes, link.roomBytes);
-        link.durablePosition = message.durablePosition ?? link.durablePosition;
       }
+      this.#options.nodeReports.onReport(from, message);
       this.#options.controlMessages.send(from, { type: 'pong', group: META_GROUP, sentAt: message.sentAt });
     }
   }
 
   /** Evaluates the links and pings the peers, once per interval, and whenever the disk space has changed much. */
   tick(now: number): void {
-    const roomBytes = this.#options.roomBytes();
-    const reserve = this.reserveOf(this.#options.nodeId);
-    if (now - this.#lastPingAt < PING_INTERVAL_MS && this.#isSpaceAsReported(roomBytes, reserve)) return;
-    this.#reportedSpace = { roomBytes, reserveLeftBytes: reserve?.leftBytes ?? 0 };
+    const { nodeId, nodes, nodeReports } = this.#options;
+    if (now - this.#lastPingAt < PING_INTERVAL_MS && !nodeReports.hasSpaceChanged) return;
     this.#lastPingAt = now;
+    const peers = nodes().filter((node) => node !== nodeId);
+    nodeReports.updatePeers(peers);
     this.#measureDisk(now);
-    this.#evaluateLinks(now);
-    this.#sendPings(now, roomBytes, reserve);
+    this.#evaluateLinks(peers, now);
+    this.#sendPings(peers, now);
   }
 
-  #evaluateLinks(now: number): void {
-    const { nodeId, nodes, isConnected } = this.#options;
-    const peers = nodes().filter((node) => node !== nodeId);
+  #evaluateLinks(peers: readonly number[], now: number): void {
+    const { isConnected } = this.#options;
     this.#links = new Map(peers.map((peer) => [peer, this.#links.get(peer) ?? new Link(now)]));
     for (const [peer, link] of this.#links) {
-      if (isConnected(peer)) link.connectedAt = now;
+      if (isConnected(peer)) link.lastSeenConnectedAt = now;
       else link.onDisconnected(now);
     }
-    this.#leastPeerRoomBytes = Math.min(...peers.map((peer) => this.roomBytesOf(peer)));
     const working = [...this.#links].filter(([peer, link]) => isConnected(peer) && !link.isSilent(now));
     this.#ownLinks = working.map(([node, link]) => ({ node, roundTripMs: link.roundTrip.heldMs(now) }));
     const reports = [...this.#ownLinks, ...working.flatMap(([, { peerLinks }]) => peerLinks)];
@@ -248,22 +195,17 @@ export class LinkMonitor {
     this.#chooseRelays(working, now);
   }
 
-  #sendPings(now: number, roomBytes: number, reserve: DiskReserve | undefined): void {
-    const { isConnected, controlMessages } = this.#options;
-    const syncMs = this.#syncLatency.heldMs(now);
-    const ping = { sentAt: Math.floor(now), links: this.#ownLinks, durablePosition: this.#options.durablePosition() };
-    const backlogPercent = Math.round(100 * this.#options.compactionBacklog());
-    const disk = { syncMs, roomBytes, ...(reserve && { reserve }), ...(backlogPercent > 0 && { backlogPercent }) };
-    const replicationFault = this.#options.replicationFault();
-    for (const peer of [...this.#links.keys()].filter(isConnected))
-      controlMessages.send(peer, { type: 'ping', group: META_GROUP, ...ping, ...disk, replicationFault });
-  }
-
-  /** False once the room has halved or doubled, or the free part of the reserve has changed by a sixteenth of it. */
-  #isSpaceAsReported(roomBytes: number, reserve: DiskReserve | undefined): boolean {
-    const reported = this.#reportedSpace;
-    if (roomBytes > 2 * reported.roomBytes || reported.roomBytes > 2 * roomBytes) return false;
-    return reserve === undefined || Math.abs(reserve.leftBytes - reported.reserveLeftBytes) <= reserve.bytes / 16;
+  #sendPings(peers: readonly number[], now: number): void {
+    const { isConnected, controlMessages, nodeReports } = this.#options;
+    const ping: LinkMessage = {
+      type: 'ping',
+      group: META_GROUP,
+      sentAt: Math.floor(now),
+      links: this.#ownLinks,
+      syncMs: this.#syncLatency.heldMs(now),
+      ...nodeReports.takeOwnReport(),
+    };
+    for (const peer of peers.filter(isConnected)) controlMessages.send(peer, ping);
   }
 
   #measureDisk(now: number): void {
@@ -281,8 +223,8 @@ export class LinkMonitor {
   #chooseRelays(working: readonly (readonly [number, Link])[], now: number): void {
     const previous = this.#relays;
     this.#relays = new Map();
-    for (const [target, { connectedAt }] of this.#links) {
-      if (now - connectedAt < RELAY_AFTER_MS) continue;
+    for (const [target, { lastSeenConnectedAt }] of this.#links) {
+      if (now - lastSeenConnectedAt < RELAY_AFTER_MS) continue;
       const relay = working.find(([, { peerLinks }]) => peerLinks.some(({ node }) => node === target));
       if (relay !== undefined) this.#relays.set(target, relay[0]);
     }
