@@ -4,7 +4,7 @@
 import { FreeList } from '../../base/free-list.js';
 import { RECORD_HEADER_BYTES } from '../../storage/index.js';
 
-const RECORD_ALIGN = 8;
+export const RECORD_ALIGN = 8;
 
 /** Returns the total size of a record with `payloadBytes` of payload, including header and padding. */
 export function recordBytes(payloadBytes: number): number {
