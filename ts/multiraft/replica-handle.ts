@@ -9,7 +9,7 @@ import type { ProgressStatus } from '../raft/progress.js';
 import type { Role } from '../raft/ready.js';
 import type { ReplicaDamage } from './damage/replica-damage.js';
 import type { PendingRecord } from './log/staging.js';
-import type { MembershipChanges } from './membership/changes.js';
+import type { MembershipChanges } from './membership/change-queue.js';
 
 /** The state of one Raft group's replica on this node. Reading it has no effects. */
 export interface ReplicaView {

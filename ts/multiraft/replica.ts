@@ -32,7 +32,7 @@ import { NOOP_ENTRY_BYTES, Proposer } from './log/proposer.js';
 import type { BufferPool } from './log/staging.js';
 import type { WalBatch } from './log/wal-batch.js';
 import { groupBacklog, type NodePacer, ProposalPacer } from './log/write-pacer.js';
-import { MembershipChanges } from './membership/changes.js';
+import { MembershipChanges } from './membership/change-queue.js';
 import { ConfEntries, type PeerView } from './membership/conf-entries.js';
 import type { GroupMembers } from './membership/group-members.js';
 import type { KnownMembers } from './membership/recovery-quorum.js';

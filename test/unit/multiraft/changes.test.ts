@@ -3,7 +3,8 @@
 // `nextId` is the next unused node id.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { applyChange, MembershipChanges } from '../../../ts/multiraft/membership/changes.js';
+import { MembershipChanges } from '../../../ts/multiraft/membership/change-queue.js';
+import { applyChange } from '../../../ts/multiraft/membership/changes.js';
 import { META_GROUP } from '../../../ts/proto/frame.js';
 import { confStateOf, type GroupConf, initialConf, ROLE } from '../../../ts/proto/group-conf.js';
 import { goldenFile } from '../../support/golden.js';

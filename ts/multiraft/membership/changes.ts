@@ -14,12 +14,10 @@ import { chooseNewVoters, type MemberStep } from '../../placement/voters.js';
 import { NO_VERDICT, type Verdict } from '../../proto/consistency.js';
 import { changedBackupSetting } from '../../proto/continuous-backup.js';
 import { type CostBudgets, DEFAULT_COST_BUDGETS, pickCostBudgets } from '../../proto/cost-budgets.js';
-import { META_GROUP } from '../../proto/frame.js';
 import {
   type GroupConf,
   isDecommissioning,
   isDiverged,
-  isJoint,
   isRemoved,
   MEMBERS_MAX,
   type Member,
@@ -135,7 +133,7 @@ function applyCostBudgets(conf: GroupConf, change: Partial<CostBudgets>): GroupC
   return isDeepStrictEqual(conf.costBudgets ?? {}, costBudgets) ? conf : { ...conf, costBudgets };
 }
 
-/** Returns `next`, unless its voters have no quorum, or survive fewer failures and the change is not forced. */
+/** Returns `next`. Throws if its voters have no quorum, or survive fewer failures and the change is not forced. */
 function checkTolerance(
   conf: GroupConf,
   next: GroupConf | null,
@@ -155,148 +153,13 @@ function checkTolerance(
   throw toleranceLossError(`with the voters ${voters.join(', ')}, the cluster ${loss}`, after, down);
 }
 
-/** Receives the resulting configuration, or the error that prevented the change. */
-type ChangeCallback = (outcome: EraftError | GroupConf) => void;
-
-const PENDING_CHANGES_MAX = 64;
-
-interface PendingChange {
-  readonly change: RequestedChange;
-  readonly isWanted: () => boolean;
-  readonly done: ChangeCallback;
-}
-
-/**
- * The leader's queue of membership changes, which run one at a time. In the meta group, it also promotes learners that
- * have caught up.
- */
-export class MembershipChanges {
-  readonly #promotesLearners: boolean;
-  #queue: PendingChange[] = [];
-  #promotionCheckDue = false;
-  /**
-   * The last configuration found to have no learners. Cached because the check runs often, and for very many groups.
-   */
-  #confWithoutLearners: GroupConf | null = null;
-
-  /** @param group - A shard's learners are promoted only on request (`PlacementController.#sendMoves`). */
-  constructor(group: number) {
-    this.#promotesLearners = group === META_GROUP;
-  }
-
-  /**
-   * Queues a change. Calls `done` when a committed, non-joint configuration satisfies it, or when it fails.
-   *
-   * @param isWanted - Returns false if the requester has gone. The request is then dropped without a call to `done`,
-   *   but a configuration that was already proposed is not undone.
-   */
-  request(change: RequestedChange, isWanted: () => boolean, done: ChangeCallback): void {
-    if (this.#queue.length < PENDING_CHANGES_MAX) this.#queue.push({ change, isWanted, done });
-    else
-      done(
-        new EraftError('ERAFT_OVERLOADED', `too many pending membership changes (the limit is ${PENDING_CHANGES_MAX})`),
-      );
-  }
-
-  get isEmpty(): boolean {
-    return this.#queue.length === 0;
-  }
-
-  /** Schedules a check for learners that have caught up. */
-  tick(): void {
-    this.#promotionCheckDue = true;
-  }
-
-  /**
-   * Returns the next configuration to propose, or null if there is none. `conf` must be committed, with no change in
-   * progress.
-   *
-   * @param mayBegin - Returns whether Raft can start a change to `wanted` now. If not, later requests in the queue may
-   *   go first.
-   */
-  next(conf: GroupConf, view: MemberView, mayBegin: (wanted: GroupConf) => boolean): GroupConf | null {
-    if (this.#queue.length === 0 && !this.#promotionCheckDue) return null;
-    this.#promotionCheckDue = false;
-    let toPropose: GroupConf | null = null;
-    this.#queue = this.#queue.filter((pending) => {
-      if (toPropose !== null) return true;
-      if (!pending.isWanted()) return false;
-      const result = tryChange(conf, pending, view);
-      if (result !== null && result !== conf && mayBegin(result)) toPropose = result;
-      // Keep the request queued unless it has finished, which `tryChange` signals by returning `conf` itself.
-      return result !== conf;
-    });
-    if (toPropose !== null) return toPropose;
-    if (!this.#promotesLearners || conf === this.#confWithoutLearners) return null;
-    const afterPromotion = promoteLearners(conf, view);
-    if (afterPromotion !== conf) return afterPromotion;
-    const afterJoins = completeJoins(conf, view);
-    if (afterJoins !== conf) return afterJoins;
-    if (membersWithRole(conf, ROLE.learner).length === 0) this.#confWithoutLearners = conf;
-    return null;
-  }
-
-  /** Completes the requests that the committed `conf` satisfies, so that a removed leader responds before it stops. */
-  completeCommitted(conf: GroupConf, view: MemberView): void {
-    if (isJoint(conf)) return;
-    this.#queue = this.#queue.filter(({ change, done }) => {
-      if (!isSatisfied(conf, change, view)) return true;
-      done(conf);
-      return false;
-    });
-  }
-
-  /** Fails all pending changes. Called when this replica loses leadership. */
-  failAll(error: () => EraftError): void {
-    for (const { done } of this.#queue.splice(0)) done(error());
-  }
-}
-
-function isSatisfied(conf: GroupConf, change: RequestedChange, view: MemberView): boolean {
-  try {
-    return applyChange(conf, change, view) === conf;
-  } catch (error) {
-    if (!EraftError.is(error)) throw error;
-    return false; // `next` reports this error when it tries the change
-  }
-}
-
-/** Like `applyChange`, but calls `done` and returns `conf` itself if the request has finished, successfully or not. */
-function tryChange(conf: GroupConf, { change, done }: PendingChange, view: MemberView): GroupConf | null {
-  try {
-    const wanted = applyChange(conf, change, view);
-    if (wanted === null) return null;
-    assertKeepsGoodData(wanted);
-    assertKeepsIntactReplica(conf, wanted, view);
-    if (wanted === conf) done(conf);
-    return wanted;
-  } catch (error) {
-    if (!EraftError.is(error)) throw error;
-    done(error);
-    return conf;
-  }
-}
-
 /** Refuses a configuration whose voters have all diverged. It would discard the right data, and serve nothing. */
-function assertKeepsGoodData(conf: GroupConf): void {
+export function assertKeepsUndivergedVoter(conf: GroupConf): void {
   const voters = membersWithRole(conf, ROLE.voter);
   if (voters.length === 0 || !voters.every((id) => isDiverged(conf, id))) return;
   throw new EraftError(
     'ERAFT_BAD_REQUEST',
     `nothing was changed, because only diverged replicas would vote (node ${voters.map(nodeOf).join(', ')}). Run eraft doctor, and rebuild them first`,
-  );
-}
-
-/** Tells the requester at once if `RemovalGuard` would hold the change back until a damaged member is rebuilt. */
-function assertKeepsIntactReplica(conf: GroupConf, next: GroupConf, view: MemberView): void {
-  if ([...conf.members.keys()].every((id) => next.members.has(id))) return;
-  const remaining = [...next.members.keys()];
-  const damaged = remaining.filter((id) => view.isDamaged?.(id));
-  const mayConfirm = (id: ReplicaId) => view.isConnected(id) && !damaged.includes(id) && !isDiverged(conf, id);
-  if (damaged.length === 0 || remaining.some(mayConfirm)) return;
-  throw new EraftError(
-    'ERAFT_BAD_REQUEST',
-    `nothing was changed, because only damaged replicas would be available (node ${damaged.map(nodeOf).join(', ')}). Run eraft doctor, and let them be rebuilt first`,
   );
 }
 
@@ -308,7 +171,7 @@ export function promoteLearners(conf: GroupConf, view: MemberView): GroupConf {
   const targetVoters = maxVoters % 2 === 1 ? maxVoters : maxVoters - 1;
   if (targetVoters <= voters.length) return conf;
   const promoted = chooseNewVoters(voters, learners, targetVoters - voters.length, view.labelsOf);
-  return withRoles(conf, new Map(promoted.map((id) => [id, ROLE.voter])));
+  return withChangedRoles(conf, new Map(promoted.map((id) => [id, ROLE.voter])));
 }
 
 function promotableLearners(conf: GroupConf, view: MemberView): ReplicaId[] {
@@ -317,19 +180,11 @@ function promotableLearners(conf: GroupConf, view: MemberView): ReplicaId[] {
   );
 }
 
-/** Records that joining nodes have caught up, so that no later leader takes them for abandoned joins. */
-function completeJoins(conf: GroupConf, view: MemberView): GroupConf {
-  const caughtUp = [...conf.members].filter(([id, { isJoining }]) => isJoining && view.isCaughtUp(id));
-  if (caughtUp.length === 0) return conf;
-  const joined = caughtUp.map(([id, { isJoining: _, ...member }]) => [id, member] as const);
-  return { ...conf, members: new Map([...conf.members, ...joined]) };
-}
-
 /** Exchanges the roles of a voter and a learner. Does nothing if another change has altered either of them. */
 function applyVoteMove(conf: GroupConf, from: ReplicaId, to: ReplicaId, view: MemberView): GroupConf | null {
   if (conf.members.get(from)?.role !== ROLE.voter || conf.members.get(to)?.role !== ROLE.learner) return conf;
   if (!view.isCaughtUp(to)) return null;
-  return withRoles(conf, new Map<ReplicaId, number>().set(from, ROLE.learner).set(to, ROLE.voter));
+  return withChangedRoles(conf, new Map<ReplicaId, number>().set(from, ROLE.learner).set(to, ROLE.voter));
 }
 
 /**
@@ -470,7 +325,7 @@ export function storedRemoval(conf: GroupConf, id: ReplicaId): Removal | undefin
 function applyRemoval(conf: GroupConf, removal: Removal, view: MemberView): GroupConf | null {
   const { id } = removal;
   const next = removal.type === 'remove' ? applyRemove(conf, id, view) : applyReplace(conf, id, removal.by, view);
-  if (next !== null) assertKeepsGoodData(next);
+  if (next !== null) assertKeepsUndivergedVoter(next);
   return next;
 }
 
@@ -484,10 +339,9 @@ function applyRemove(conf: GroupConf, id: ReplicaId, view: MemberView): GroupCon
     throw new EraftError('ERAFT_BAD_REQUEST', `cannot remove node ${id}: it is the only member`);
   }
   // The node is the only voter, and the others are learners. The first one that has caught up replaces it.
-  const replacement = [...members].find(([other]) => promotableLearners(conf, view).includes(other));
-  return replacement === undefined
-    ? null
-    : withChangedMembers(conf, members.set(replacement[0], { ...replacement[1], role: ROLE.voter }));
+  const [replacement] = promotableLearners(conf, view).filter((other) => other !== id);
+  if (replacement === undefined) return null;
+  return withMemberField(withChangedMembers(conf, members), replacement, 'role', ROLE.voter);
 }
 
 function applyReplace(conf: GroupConf, id: ReplicaId, replacementId: ReplicaId, view: MemberView): GroupConf | null {
@@ -575,13 +429,13 @@ function withMemberField<K extends keyof Member>(
   return { ...conf, members: new Map(conf.members).set(id, { ...member, [field]: value }) };
 }
 
-function withRoles(conf: GroupConf, roles: ReadonlyMap<ReplicaId, number>): GroupConf {
+function withChangedRoles(conf: GroupConf, roles: ReadonlyMap<ReplicaId, number>): GroupConf {
   const members = [...conf.members].map(
     ([id, member]) => [id, { ...member, role: roles.get(id) ?? member.role }] as const,
   );
   return { ...conf, members: new Map(members) };
 }
 
-function membersWithRole({ members }: GroupConf, role: number): ReplicaId[] {
+export function membersWithRole({ members }: GroupConf, role: number): ReplicaId[] {
   return [...members].filter(([, member]) => member.role === role).map(([id]) => id);
 }
