@@ -1,4 +1,5 @@
 import type { Clock, Random } from '../../base/clock.js';
+import { EraftError } from '../../base/errors.js';
 import { type Build, toBuildInfo } from '../../base/feature-level.js';
 import type { Labels } from '../../base/labels.js';
 import { LIMITS } from '../../base/limits.js';
@@ -27,6 +28,8 @@ import { MembershipWarnings } from './warnings.js';
  * disk was wiped. Slightly longer than the longest interval at which members redial a disconnected node.
  */
 const BOOTSTRAP_WAIT_MS = 4_000;
+/** The delay before a write that failed on a full disk is retried. */
+const WRITE_RETRY_MS = 1_000;
 
 /** The shard replicas of this node, which must stop if it may have lost an unknown amount of acknowledged data. */
 interface ShardReplicas {
@@ -85,13 +88,15 @@ export class Admission {
   #duplicateNodeWarning: string | undefined;
   /** True once a peer has shown that this node was a member of its cluster before the disk was wiped. */
   #hasFoundFormerCluster = false;
+  /** The earliest time for the next `#tryWrite`, if the last write failed on a full disk. */
+  #retryWriteAt: number | undefined;
 
   constructor(options: AdmissionOptions) {
     this.#options = options;
     this.clientAddress = options.clientAddress;
     this.#startedAt = options.clock.now();
     this.#peerTable = options.peerTable;
-    const { nodeId, initialCluster, joined, storage, clock, build } = options;
+    const { nodeId, initialCluster, joined, storage, build } = options;
     const recovered = storage.recoveredGroups().find(({ group }) => group === META_GROUP) ?? emptyRecovery(META_GROUP);
     this.#incarnations = new Incarnations(storage.incarnations, randomId(options.random));
     const { directoryId, uninitialized: isUninitialized, candidateClusterId: clusterIdCandidate } = storage.identity;
@@ -109,7 +114,7 @@ export class Admission {
       index: joinResult?.index ?? recovered.confIndex,
     });
     this.membership.clusterId = storage.stateMachine.clusterId(META_GROUP);
-    this.#persistence = new MembershipPersistence({ log: storage.log, clock, membership: this.membership });
+    this.#persistence = new MembershipPersistence(storage.log, this.membership);
     this.#warnings = new MembershipWarnings(this.membership, options.peerTable, options.logger);
     if (recovered.damaged !== undefined)
       options.logger.error("this node's log is corrupt; it does not vote until the log is repaired", {
@@ -327,7 +332,7 @@ export class Admission {
     const isStillWaiting =
       this.#mayHaveFormerCluster && this.#options.clock.now() - this.#startedAt < BOOTSTRAP_WAIT_MS;
     if (isStillWaiting || this.#hasFoundFormerCluster) return;
-    if (!this.membership.mayBeAdmitted || !this.#persistence.tryWrite(() => this.#options.storage.markInitialized()))
+    if (!this.membership.mayBeAdmitted || !this.#tryWrite(() => this.#options.storage.markInitialized()))
       return;
     this.membership.admit();
     if (this.membership.ids.length > 1)
@@ -338,7 +343,7 @@ export class Admission {
 
   /** Called on each tick. Retries an admission that was delayed by a full disk or by the bootstrap wait. */
   retryAdmission(): void {
-    if (this.#persistence.isRetryPending || this.#mayHaveFormerCluster) this.tryAdmit();
+    if (this.#retryWriteAt !== undefined || this.#mayHaveFormerCluster) this.tryAdmit();
   }
 
   /**
@@ -351,7 +356,7 @@ export class Admission {
     if (repair.phase === 'persisting' && isPersisted) {
       // The write that clears the suspicion of a rollback also stores the recovered incarnations, so they come first.
       this.#incarnations.markAllRecovered();
-      if (!this.#persistence.tryWrite(() => storage.setRepaired(META_GROUP))) return false;
+      if (!this.#tryWrite(() => storage.setRepaired(META_GROUP))) return false;
     }
     if (!repair.advance(this.metaReplica, isPersisted)) return false;
     if (repair.phase === 'intact') {
@@ -359,6 +364,26 @@ export class Admission {
       network.announce();
     } else logger.info('log repair is in progress', { node: nodeId, phase: repair.phase });
     return true;
+  }
+
+  /**
+   * Runs the synchronous durable write that completes an admission or a log repair. Returns false if the disk is full,
+   * or was full less than `WRITE_RETRY_MS` ago. The caller must then try again later.
+   *
+   * @throws EraftError if the write fails for another reason, or if the disk of a single-node cluster is full.
+   */
+  #tryWrite(durableWrite: () => void): boolean {
+    const { clock } = this.#options;
+    if (this.#retryWriteAt !== undefined && clock.now() < this.#retryWriteAt) return false;
+    try {
+      durableWrite();
+      this.#retryWriteAt = undefined;
+      return true;
+    } catch (error) {
+      if (!EraftError.is(error) || error.code !== 'ERAFT_DISK_FULL' || this.membership.ids.length === 1) throw error;
+      this.#retryWriteAt = clock.now() + WRITE_RETRY_MS;
+      return false;
+    }
   }
 
   forgetNodes(isRemoved: (id: number) => boolean): void {
