@@ -3,7 +3,7 @@ import type { SplitChild } from '../storage/index.js';
 import type { Components } from './components.js';
 import type { MultiRaftService } from './dependencies.js';
 import type { Replica } from './replica.js';
-import { StorageResponses } from './request-tags.js';
+import { StorageResponses } from './storage-responses.js';
 import type { Tick } from './tick-pacer.js';
 
 /** How often the state that is kept about removed peers is dropped. */

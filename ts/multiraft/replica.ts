@@ -38,7 +38,7 @@ import type { GroupMembers } from './membership/group-members.js';
 import type { KnownMembers } from './membership/recovery-quorum.js';
 import { RemovalGuard } from './membership/removal-guard.js';
 import { type RaftTimeouts, TICKS_PER_HEARTBEAT } from './options.js';
-import type { LaggingFollowers } from './peers/catch-up.js';
+import type { LaggingFollowers } from './peers/lagging-followers.js';
 import { CommitPiggyback } from './peers/commit-piggyback.js';
 import type { AppendSource, Outbox } from './peers/outbox.js';
 import { type ReadRoundOutbox, type ReadRoundTimer, ReplicaReadRounds } from './peers/read-rounds.js';

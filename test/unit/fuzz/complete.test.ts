@@ -17,7 +17,7 @@ const EXEMPT = Object.values({
     'ts/placement/digest.ts',
     'ts/proto/response-log-time.ts',
     'ts/multiraft/log/proposals.ts',
-    'ts/multiraft/request-tags.ts',
+    'ts/multiraft/storage-responses.ts',
     'ts/multiraft/snapshot/storage-streams.ts',
     'ts/proto/snapshot-header.ts',
     'ts/kv/reads/read-round.ts',
