@@ -177,7 +177,7 @@ export class PeerEvents implements NetworkHandler {
     // Reject a term that is implausibly far ahead of the replica's own.
     const termError = replica?.checkTerm(message.term) ?? null;
     if (termError !== null) throw malformed(termError);
-    if (replica === undefined || !admission.isParticipating || !lifecycle.acceptsSender(replica, message)) {
+    if (replica === undefined || !admission.isParticipating || lifecycle.notifyIfRemoved(replica, message.from)) {
       scheduler.requestControlTurn(); // `lifecycle` may have queued a notice for the sender
       return false;
     }

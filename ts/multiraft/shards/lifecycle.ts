@@ -165,12 +165,17 @@ export class ReplicaLifecycle {
    * prevents that.
    */
   tombstoneFirstShardIfLost(): boolean {
-    const replicaToTombstone = this.#replicaToTombstone;
+    const { storage, nodeId, scheduler } = this.#options;
+    const metaReplica = scheduler.find(META_GROUP);
+    // The split may be among the committed entries that are not applied yet.
+    if (metaReplica === undefined || metaReplica.appliedIndex < metaReplica.commitIndex) return false;
+    if (this.#isBeingRemoved(FIRST_SHARD)) return false;
+    const hasMetaGroupSplit = storage.stateMachine.keyRange(META_GROUP)?.system === true;
     const isFirstShardAccountedFor =
       this.#shards.has(FIRST_SHARD) || this.#lostReplicas.has(FIRST_SHARD) || this.#tombstones.has(FIRST_SHARD);
-    if (replicaToTombstone === null || this.#isBeingRemoved(FIRST_SHARD)) return false;
-    if (replicaToTombstone === 0 || isFirstShardAccountedFor) return true;
-    this.#retainedReplicas.add(FIRST_SHARD, replicaToTombstone, /* nodes */ []);
+    if (!hasMetaGroupSplit || isFirstShardAccountedFor) return true;
+    // The first shard inherits the meta group's ids, whose ordinal is zero.
+    this.#retainedReplicas.add(FIRST_SHARD, makeReplicaId(nodeId, /* ordinal */ 0), /* nodes */ []);
     return false;
   }
 
@@ -228,7 +233,7 @@ export class ReplicaLifecycle {
 
   /**
    * Damage to the log can erase a replica's configuration, and expose that of an earlier, deleted replica on this node.
-   * The data must then stay until the group's leader has named the current replica, and has removed that one.
+   * The data must then stay until the group's leader has named the current replica, and has removed it.
    */
   #hasOutdatedLostId(group: number): boolean {
     const lostId = this.#lostReplicas.idOf(group);
@@ -236,25 +241,24 @@ export class ReplicaLifecycle {
   }
 
   /**
-   * Returns whether the group accepts messages from replica `from`. A removed replica is sent a removal notice instead,
-   * unless it is still the leader and has yet to transfer leadership.
+   * Sends a removal notice to replica `from` if it was removed from the group, and returns whether it did. The caller
+   * then ignores the sender's message. A removed leader is exempt, because it has yet to transfer leadership.
    */
-  acceptsSender(localReplica: Replica, { from }: Pick<Message, 'from'>): boolean {
+  notifyIfRemoved(localReplica: Replica, from: ReplicaId): boolean {
     const { groupId: group, conf } = localReplica;
-    if (group === META_GROUP || localReplica.leader === from || !isRemoved(conf, from)) return true;
+    if (group === META_GROUP || localReplica.leader === from || !isRemoved(conf, from)) return false;
     const node = nodeOf(from);
     const successor = replicaOnNode(conf, node) || undefined;
     this.#options.controlMessages.sendThrottled(node, { type: 'replicaRemoved', group, replica: from, successor });
-    return false;
+    return true;
   }
 
   onControlMessage(from: number, message: ControlMessage): void {
     const shard = this.#shards.get(message.group);
     if (message.type === 'replicaMissing' && shard !== undefined) this.#onReplicaMissing(from, shard);
     else if (message.type === 'replicaCreated' && shard !== undefined) this.#onPeerReplicaCreated(from, shard);
-    // `acceptsSender` is called only for its side effect: it sends a removal notice if that replica was removed.
     else if (message.type === 'checkMembership' && shard !== undefined)
-      this.acceptsSender(shard.localReplica, { from: message.replica });
+      this.notifyIfRemoved(shard.localReplica, message.replica);
     else if (message.type === 'replicaLost' && shard !== undefined) this.#onPeerReplicaLost(message.replica, shard);
     else if (message.type === 'createReplica') this.#onCreateRequest(from, message, shard);
     else if (message.type === 'replicaRemoved') {
@@ -272,7 +276,7 @@ export class ReplicaLifecycle {
     if (!localReplica.isEstablishedLeader || !isRemoved(localReplica.conf, replicaId)) return;
     localReplica.confirmLeadership((isConfirmed) => {
       if (!isConfirmed) return;
-      this.acceptsSender(localReplica, { from: replicaId }); // queues the notice
+      this.notifyIfRemoved(localReplica, replicaId);
       localReplica.schedule();
     });
   }
@@ -471,7 +475,9 @@ export class ReplicaLifecycle {
     const { storage, tags } = this.#options;
     invariant(!this.#shards.has(group), 'a replica is stopped before it is deleted: group', group);
     this.#deleting.add(group);
-    if (group in storage.damage.record().conflicts) return; // it may have the only copy of acknowledged writes
+    // A replica that a leader has contradicted may have the only copy of acknowledged writes, so its data is kept. It
+    // stays in `#deleting`, so that no new replica of the group is created over that data.
+    if (group in storage.damage.record().conflicts) return;
     const tag = tags.register((error) => {
       // Deletion fails while a snapshot of the group is being installed, the disk is full or the store is damaged.
       if (error !== undefined) {
@@ -524,18 +530,6 @@ export class ReplicaLifecycle {
    */
   #isUntouchedSinceSplit({ vote, lastIndex, confIndex }: GroupRecovery): boolean {
     return vote === 0 && lastIndex === confIndex;
-  }
-
-  /**
-   * The id of the first shard's replica that must be tombstoned before the meta group's repair ends. Zero if the meta
-   * group has never split. Null if that is not known yet, because committed entries are still unapplied.
-   */
-  get #replicaToTombstone(): ReplicaId | null {
-    const { storage, nodeId, scheduler } = this.#options;
-    const metaReplica = scheduler.find(META_GROUP);
-    if (metaReplica === undefined || metaReplica.appliedIndex < metaReplica.commitIndex) return null;
-    // The first shard inherits the meta group's ids, whose ordinal is zero.
-    return storage.stateMachine.keyRange(META_GROUP)?.system === true ? makeReplicaId(nodeId, 0) : 0;
   }
 
   // SAFETY: a node is asked to create a replica before it has applied the split that creates the group.
