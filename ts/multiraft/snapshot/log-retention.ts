@@ -5,13 +5,13 @@ import type { RaftNode } from '../../raft/raft-node.js';
 const LOG_LIMIT_FACTOR_MAX = 8;
 
 interface RecoveringFollower {
-  /** One more than the number of its snapshots that the log was compacted past. */
+  /** Starts at 1, and grows whenever the follower needs a new snapshot because the log was compacted too far. */
   readonly attempts: number;
   /** The follower needs the entries after this index: first that of its snapshot, and later its match index. */
   index: number;
   /** The time at which its first transfer started, it last stored a chunk, or its match index last advanced. */
   lastProgressAt: number;
-  /** Like `lastProgressAt`, without the advances of its match index. */
+  /** The time at which its first transfer started, or it last stored a chunk. */
   lastChunkAt: number;
 }
 
@@ -98,6 +98,6 @@ export class SnapshotLogRetention {
 
   /** Returns the factor by which the snapshot rate limit is raised for this follower. */
   rateLimitFactor(followerId: ReplicaId): number {
-    return 2 ** Math.max(0, (this.#followers.get(followerId)?.attempts ?? 1) - 1);
+    return 2 ** ((this.#followers.get(followerId)?.attempts ?? 1) - 1);
   }
 }

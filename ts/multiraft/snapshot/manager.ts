@@ -188,7 +188,7 @@ export class SnapshotManager {
           position.index,
         );
       this.#options.snapshotTraffic.installed += 1;
-      this.#receiver.onInstallFinished(/* succeeded */ true);
+      this.#receiver.discard();
       this.#options.logger.info('installed a snapshot', { group: this.#target.group, index: position.index });
       this.#target.onInstalled(header, conf);
     });
@@ -200,7 +200,7 @@ export class SnapshotManager {
       return;
     }
     this.#options.logger.warn('cannot install a snapshot; the data is unchanged', { index: position.index, error });
-    this.#receiver.onInstallFinished(/* succeeded */ false);
+    this.#receiver.onInstallFailed();
     this.#target.applier.resume();
     this.#target.raft.onInstallFailed(position.index);
   }

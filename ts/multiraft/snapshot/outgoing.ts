@@ -6,6 +6,8 @@ import type { OpenSnapshot, SnapshotStreams } from './streams.js';
 /** The bounds of the window: the number of chunks that may be unacknowledged. */
 const WINDOW_CHUNKS_MIN = 2;
 export const WINDOW_CHUNKS_MAX = 16;
+/** The number of chunks that are read beyond the window, so that reading overlaps sending. */
+const READ_AHEAD_CHUNKS = 2;
 /** Large values make chunks larger than usual, so a window beyond its minimum is also limited in bytes. */
 const WINDOW_BYTES_MAX = 4 * MiB;
 /** The delay that the chunks may add to the queues of the network and of the receiver's disk. */
@@ -19,7 +21,7 @@ interface Chunk {
 
 /**
  * The chunks of a snapshot that is being sent. A stream can be read only once, so each chunk is kept until it is
- * acknowledged, and a transfer can resume at any of those.
+ * acknowledged, and a transfer can resume at the first unacknowledged chunk.
  *
  * The window follows the queueing delay, as in LEDBAT (RFC 6817). It grows while acknowledgements take about as long as
  * the fastest one did, and shrinks when they take longer. A transfer thus uses the capacity that other work leaves
@@ -58,7 +60,7 @@ export class OutgoingSnapshot {
     return { chunkIndex: this.#sentCount++, bytes: chunk.bytes };
   }
 
-  /** Reads another chunk, up to two beyond the window so that reading overlaps sending, and then calls `done`. */
+  /** Reads another chunk and calls `done`. Does neither during a read, after the end, or if the buffer is full. */
   readAhead(done: (error: EraftError | null) => void): void {
     if (this.#state !== 'idle' || this.#isBufferFull) return;
     this.#state = 'reading';
@@ -74,10 +76,12 @@ export class OutgoingSnapshot {
   get #isBufferFull(): boolean {
     const { length } = this.#chunks;
     const bytes = this.#chunks.reduce((sum, chunk) => sum + chunk.bytes.length, 0);
-    return length >= this.#windowChunks + 2 || (length >= WINDOW_CHUNKS_MIN && bytes >= WINDOW_BYTES_MAX);
+    return (
+      length >= this.#windowChunks + READ_AHEAD_CHUNKS || (length >= WINDOW_CHUNKS_MIN && bytes >= WINDOW_BYTES_MAX)
+    );
   }
 
-  /** Records that the receiver has stored the chunks before `nextChunk`. Returns whether that is news. */
+  /** Records that the receiver has stored the chunks before `nextChunk`. Returns false if that was known. */
   acknowledge(nextChunk: number, now: number): boolean {
     const last = this.#chunks[nextChunk - 1 - this.#ackedCount];
     if (last === undefined) return false;

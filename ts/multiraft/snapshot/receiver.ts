@@ -76,7 +76,7 @@ export class SnapshotReceiver {
   indexWithoutSpace: number | undefined;
   readonly #options: SnapshotReceiverOptions;
   #incoming: IncomingTransfer | null = null;
-  /** After a failed installation, the time before which no other one starts. */
+  /** After a failed installation, the time before which no other installation starts. */
   #retryAt = Number.NEGATIVE_INFINITY;
 
   constructor(options: SnapshotReceiverOptions) {
@@ -174,7 +174,7 @@ export class SnapshotReceiver {
     if (isObsolete || clock.now() - incoming.lastActivityAt > IDLE_TIMEOUT_MS) this.discard();
   }
 
-  /** Deletes the rows of the incoming snapshot, if there is one. */
+  /** Forgets the incoming snapshot, if there is one, and deletes its rows unless it was installed. */
   discard(): void {
     if (this.#incoming !== null) this.#options.streams.cancelReceive();
     this.#incoming = null;
@@ -199,8 +199,8 @@ export class SnapshotReceiver {
     return `this replica is far behind and is receiving a snapshot at index ${offer.index}: ${receivedBytes} bytes received, of a shard that takes ${offer.bytes} bytes on the sender's disk`;
   }
 
-  onInstallFinished(succeeded: boolean): void {
-    if (!succeeded) this.#retryAt = this.#options.clock.now() + RETRY_MS;
+  onInstallFailed(): void {
+    this.#retryAt = this.#options.clock.now() + RETRY_MS;
     this.discard();
   }
 

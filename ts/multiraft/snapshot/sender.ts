@@ -28,8 +28,12 @@ const RETRY_MS = 1_000;
  * It must arrive before the follower gives up its store (damage/stale-store.ts), because the space may have returned.
  */
 const REFUSED_BYTES_PER_MS = 20_000;
-/** The same, if the space ran out during the transfer, which is expensive to repeat. */
+/** Replaces `REFUSED_BYTES_PER_MS` if the space ran out during the transfer, which is expensive to repeat. */
 const ABORTED_BYTES_PER_MS = 1_000;
+/** The wait after a lack of space ends early if the follower's room grows by more than this factor. */
+const ROOM_GROWTH_FACTOR = 2;
+/** Running and interrupted transfers together hold at most this many views for each stream that the node allows. */
+const VIEWS_PER_STREAM_MAX = 2;
 
 /** What a node provides for the snapshot transfers of a replica. All replicas share everything except `streams`. */
 export interface NodeSnapshotOptions {
@@ -88,7 +92,7 @@ interface Transfer {
   wasRequested: boolean;
   /** The time of the last response or offer. */
   lastActivityAt: number;
-  /** The time at which the snapshot was opened, the follower last stored a chunk, or a rate limit held one back. */
+  /** When the snapshot was opened, the follower last stored a chunk, or the rate limit last delayed a chunk. */
   lastProgressAt: number;
 }
 
@@ -212,7 +216,7 @@ export class SnapshotSender {
     this.logRetention.release(to);
     const delayMs = Math.min(snapshot.announcement.bytes / bytesPerMs, PROGRESS_TIMEOUT_MS);
     if (delayMs > RETRY_MS)
-      this.#retries.set(to, { at: clock.now() + delayMs, roomBytes: 2 * roomBytesOf(nodeOf(to)) });
+      this.#retries.set(to, { at: clock.now() + delayMs, roomBytes: ROOM_GROWTH_FACTOR * roomBytesOf(nodeOf(to)) });
   }
 
   #onProgress(transfer: Transfer, snapshot: OutgoingSnapshot, nextChunk: number): void {
@@ -299,7 +303,8 @@ export class SnapshotSender {
     const { to } = transfer;
     if (!this.#mayOffer(to) || snapshotTraffic.streams >= limits.snapshotStreamsMax) return;
     // Interrupted transfers resume without a free stream, so a link that keeps breaking must not multiply them.
-    if (snapshotTraffic.streams + snapshotTraffic.interrupted >= 2 * limits.snapshotStreamsMax) return;
+    if (snapshotTraffic.streams + snapshotTraffic.interrupted >= VIEWS_PER_STREAM_MAX * limits.snapshotStreamsMax)
+      return;
     if (applier.applied < this.#snapshotIndexMin(to)) return;
     const opening: Phase = { kind: 'opening' };
     this.#setPhase(transfer, opening);
@@ -330,7 +335,7 @@ export class SnapshotSender {
     this.#open(transfer);
   }
 
-  /** The response says where to start or to resume. */
+  /** Describes the snapshot to the follower, whose response names the chunk at which to start or to resume. */
   #offer(transfer: Transfer, snapshot: OutgoingSnapshot): void {
     const { raft, group, clock } = this.#options;
     const { index, term: logTerm, id, bytes } = snapshot.announcement;
