@@ -201,6 +201,7 @@ export class MultiRaft implements TurnRequests, NodeCommands {
     for (const timer of Object.values(this.#components.timers)) timer.stop();
   }
 
+  /** Stops the node after a fatal error. If the storage engine has failed, its error is reported as the cause. */
   fail(cause: unknown): void {
     if (this.isStopped) return;
     const rootCause = this.#components.storage.failure() ?? cause;

@@ -14,7 +14,7 @@ function defaultLimits(shares: MemoryShares) {
     peerQueueBytesMax: shares.peerQueues / 2,
     /** The number of one group's appends in flight to one follower. */
     inflightMessagesMax: 256,
-    /** Their total size, which is half of the send queue. 32 MiB allow 3.3 GB/s at a round-trip time of 10 ms. */
+    /** The total size of those appends: half of the send queue. 32 MiB allow 3.3 GB/s at a 10 ms round trip. */
     inflightBytesMax: shares.peerQueues / 4,
     /**
      * The size of the entries in one append. It bounds how long a vote or heartbeat queues behind an append. A leader

@@ -19,10 +19,7 @@ export function initialRaftState(recovery: GroupRecovery, confs: InitialState['c
   };
 }
 
-/**
- * Converts the flat `termRuns` array into `[first index, term]` pairs. Each describes a *run*: the consecutive log
- * entries of one term.
- */
+/** Converts the flat `termRuns` array into one `[first index, term]` pair for each term in the log. */
 function toTermRunPairs(flat: Float64Array): [number, number][] {
   const pairs: [number, number][] = [];
   for (let i = 0; i + 1 < flat.length; i += 2) pairs.push([flat[i] ?? 0, flat[i + 1] ?? 0]);
@@ -34,8 +31,22 @@ function toTermRunPairs(flat: Float64Array): [number, number][] {
  * has the same form as the state that the storage engine recovers from disk for other groups.
  */
 export function emptyRecovery(group: number): GroupRecovery {
-  const zeros = { term: 0, vote: 0, commit: 0, compactedIndex: 0, compactedTerm: 0, lastIndex: 0, lastTime: 0 };
-  const applied = { appliedIndex: 0, appliedTerm: 0, appliedRevision: 0, flushedIndex: 0 };
-  const emptyLog = { termRuns: new Float64Array(0), sizes: new Uint32Array(0), confIndex: 0, confRecords: [] };
-  return { group, ...zeros, ...applied, ...emptyLog, nextRevision: 0 };
+  return {
+    group,
+    term: 0,
+    vote: 0,
+    commit: 0,
+    compactedIndex: 0,
+    compactedTerm: 0,
+    lastIndex: 0,
+    lastTime: 0,
+    appliedIndex: 0,
+    appliedRevision: 0,
+    flushedIndex: 0,
+    termRuns: new Float64Array(0),
+    sizes: new Uint32Array(0),
+    confIndex: 0,
+    confRecords: [],
+    nextRevision: 0,
+  };
 }

@@ -38,8 +38,8 @@ import type { GroupMembers } from './membership/group-members.js';
 import type { KnownMembers } from './membership/recovery-quorum.js';
 import { RemovalGuard } from './membership/removal-guard.js';
 import { type RaftTimeouts, TICKS_PER_HEARTBEAT } from './options.js';
-import type { LaggingFollowers } from './peers/lagging-followers.js';
 import { CommitPiggyback } from './peers/commit-piggyback.js';
+import type { LaggingFollowers } from './peers/lagging-followers.js';
 import type { AppendSource, Outbox } from './peers/outbox.js';
 import { type ReadRoundOutbox, type ReadRoundTimer, ReplicaReadRounds } from './peers/read-rounds.js';
 import { TermGuard } from './peers/term-guard.js';
@@ -173,7 +173,8 @@ export class Replica implements ReplicaHandle, AppendSource {
   #pauseCount = 0;
   /** A `Ready` that waits for the WAL batch to be flushed, or for space in the WAL's submission queue. */
   #blockedReady: Ready | null = null;
-  #lastRoleState = { role: '', term: 0, leader: 0 };
+  /** The state at the last `detectRoleChange`. It has no role at first, so the first call reports a change. */
+  #lastRoleState: { role: Role | undefined; term: number; leader: ReplicaId } = { role: undefined, term: 0, leader: 0 };
 
   constructor(options: ReplicaOptions, init: ReplicaInit, createSnapshotManager: SnapshotManagerFactory) {
     const { groupId, recovery, membership } = init;
@@ -264,7 +265,9 @@ export class Replica implements ReplicaHandle, AppendSource {
       outbox: readRoundOutbox,
       timer: timers.readRounds,
       onResult: (result) => this.#onReadResult(result),
-      scheduleReplica: () => this.#isStopped || this.scheduleData(),
+      scheduleReplica: () => {
+        if (!this.#isStopped) this.scheduleData();
+      },
     });
   }
 
@@ -486,12 +489,18 @@ export class Replica implements ReplicaHandle, AppendSource {
     return this.#confEntries.level;
   }
 
+  /** The index of this leader's first entry in its term. Undefined on other replicas. */
+  get termStartIndex(): number | undefined {
+    const { term, index } = this.#proposer.noopEntry;
+    return this.role === 'leader' && term === this.term ? index : undefined;
+  }
+
   get isEstablishedLeader(): boolean {
     const { term, index } = this.#proposer.noopEntry;
     return this.role === 'leader' && term === this.term && this.appliedIndex >= index;
   }
 
-  /** True while the WAL's submission queue is full. The replica makes no progress until its write is accepted. */
+  /** True until the WAL has accepted the current `Ready`. That outlasts a turn only if the WAL's queue is full. */
   get isBlocked(): boolean {
     return this.#blockedReady !== null;
   }
@@ -788,8 +797,8 @@ export class Replica implements ReplicaHandle, AppendSource {
     const problem = this.#raft.validateMessage(message);
     if (problem !== undefined)
       throw malformed(`invalid ${message.type} message from node ${nodeOf(message.from)}: ${problem}`);
-    // A new leader's first entry needs the wall clocks of a quorum, so a vote counts only if that clock is known.
-    // A clock is read as soon as the node connects, so a vote is dropped only if that reading was lost.
+    // A new leader's first entry needs the wall clocks of a quorum, so a vote counts only if the voter's clock is
+    // known. A clock is read as soon as the node connects, so a vote is dropped only if that reading was lost.
     if (message.type === 'voteReply' && message.granted && !this.#options.wallClocks.knows(nodeOf(message.from)))
       return null;
     return message;
@@ -881,11 +890,11 @@ export class Replica implements ReplicaHandle, AppendSource {
     if (this.#raft.role === 'leader' && this.#proposer.noopEntry.term !== this.#raft.term) this.processReady();
     if (this.#shouldDelayProposals()) return false;
     if (this.#raft.role !== 'leader' || this.#raft.transferee !== 0) this.#pacer.setBacklog(0);
-    if (this.hasProposals) this.#pacer.propose(this.#proposeCommands);
+    if (this.hasProposals) this.#pacer.propose(this.#proposeInGroupCommit);
     return true;
   }
 
-  readonly #proposeCommands = (): void => {
+  readonly #proposeInGroupCommit = (): void => {
     // The commands cause a WAL write. Later proposals of all groups wait for it, and then share the next write.
     this.#options.scheduler.joinGroupCommit(this);
     this.#proposer.proposeCommands(this.#listener);
@@ -950,6 +959,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#readRounds.advance();
   }
 
+  /** Returns false if the WAL's queue is full. */
   #handleAllReadys(): boolean {
     if (this.#blockedReady !== null && !this.#handleReady(this.#blockedReady)) return false;
     while (this.#raft.hasReady()) if (!this.#handleReady(this.#takeReady())) return false;
@@ -1103,12 +1113,6 @@ export class Replica implements ReplicaHandle, AppendSource {
     return index !== undefined && Math.max(index, this.confIndex) <= this.appliedIndex ? index : undefined;
   }
 
-  /** The index of this leader's first entry in its term. Undefined on other replicas. */
-  get termStartIndex(): number | undefined {
-    const { term, index } = this.#proposer.noopEntry;
-    return this.role === 'leader' && term === this.term ? index : undefined;
-  }
-
   // ---- AppendSource: called by the outbox
 
   mayStillSend({ term, index }: Append, epoch: number): boolean {
@@ -1167,7 +1171,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     return this.#snapshots?.statusNote;
   }
 
-  /** Resets the replica after a snapshot has replaced its state machine. A log that has its last entry is kept. */
+  /** Resets the replica to an installed snapshot. The log is kept if it contains the snapshot's last entry. */
   #onSnapshotInstalled({ index, term, time, nextRevision }: SnapshotHeader): void {
     if (this.termAt(index) !== term) this.#logTail.resetTo({ index, term, time, nextRevision });
     if (this.damage.state.kind === 'missing') this.damage.state = { kind: 'intact' };

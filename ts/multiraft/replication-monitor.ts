@@ -55,7 +55,7 @@ export class ReplicationMonitor {
     // The shard map also lists the replicas that this node should have, but has lost or not yet received.
     for (const { group, nodes } of shardMap.shards)
       if (group !== META_GROUP && nodes.includes(nodeId) && !this.#checkReplica(group)) groups.push(group);
-    // Just after a start, the shard map may not list those yet.
+    // Just after a start, the shard map may not list the lost replicas yet.
     groups.push(...this.#options.lostGroups().filter((group) => !groups.includes(group)));
     this.#behind = groups.length === 0 ? undefined : { groups, since: this.#behind?.since ?? now };
   }

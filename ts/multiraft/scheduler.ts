@@ -273,7 +273,7 @@ export class Scheduler implements ReplicaScheduler {
       else this.#awaitingStorage.delete(replica);
       if (replica.hasProposals) this.#awaitingGroupCommit.add(replica);
       if (kind === 'control' || this.#quiescence.quiescentCount > 0) this.#quiescence.afterTurn(replica);
-      // Control work from a data turn gets its turn at once. So does a replica that has joined a control turn late.
+      // A control turn follows at once if a data turn has found control work, or a replica joined a control turn late.
       if (replica.needsControlTurn && (kind === 'data' || this.#isControlTurnRequested)) this.requestControlTurn();
       else this.scheduled.delete(replica);
     }

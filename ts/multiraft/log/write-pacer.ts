@@ -2,12 +2,13 @@ import type { Clock, Timer } from '../../base/clock.js';
 import { MiB } from '../../base/limits.js';
 import type { Proposals } from './proposals.js';
 
-/** The rate at the smallest backlog. It halves for each 1/8 of backlog, down to 1 MiB per second. */
+/** The write rate at the smallest compaction backlog. */
 const BYTES_PER_MS_MAX = (256 * MiB) / 1_000;
+/** How often the rate halves as the backlog grows from 0 to 1, where it is 1 MiB per second. */
 const HALVINGS = 8;
 /** Unused time is credited up to this amount, so that coarse timers do not lower the rate. */
 const BURST_MS = 50;
-/** One write takes at most about this long at the current rate, so that a long queue drains in even steps. */
+/** A group proposes one *step* at a time: the bytes that its rate allows in this time, so its queue drains evenly. */
 const STEP_MS = 200;
 
 function bytesPerMs(backlog: number): number {
@@ -22,7 +23,8 @@ function bytesPerMs(backlog: number): number {
  */
 export function groupBacklog(own: number, voterBacklogs: readonly (number | undefined)[]): number {
   const connected = voterBacklogs.filter((backlog) => backlog !== undefined).sort((a, b) => a - b);
-  return Math.max(own, connected[voterBacklogs.length >> 1] ?? 0);
+  const lastOfQuorum = Math.floor(voterBacklogs.length / 2);
+  return Math.max(own, connected[lastOfQuorum] ?? 0);
 }
 
 /**
@@ -34,7 +36,7 @@ export function groupBacklog(own: number, voterBacklogs: readonly (number | unde
  */
 export class NodePacer {
   readonly clock: Clock;
-  /** The time at which the bytes written so far are paid for. */
+  /** Bytes are *paid for* with the time that they take at the current rate. The next write may start at this time. */
   #readyAt = Number.NEGATIVE_INFINITY;
   /** For each waiting group, oldest first, the function that lets it propose. */
   readonly #waiting = new Set<() => void>();
@@ -61,7 +63,7 @@ export class NodePacer {
     return this.#waiting.size;
   }
 
-  /** Calls `grant` when the group is next and the rate allows a write. That function must call `spend`. */
+  /** Calls `grant` when the group is next and the rate allows a write. `grant` must call `spend`. */
   wait(grant: () => void): void {
     this.#waiting.add(grant);
     // A timer may fire slightly early, and so must not be set to zero repeatedly.
@@ -107,7 +109,7 @@ export class ProposalPacer {
     this.#schedule = schedule;
   }
 
-  /** Zero ends the pacing at once. */
+  /** Sets the result of `groupBacklog`. Zero ends the pacing at once. */
   setBacklog(backlog: number): void {
     this.#backlog = backlog;
     this.#proposals.stepBytes = backlog === 0 ? Number.POSITIVE_INFINITY : STEP_MS * this.#bytesPerMs;

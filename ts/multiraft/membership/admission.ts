@@ -38,7 +38,7 @@ interface ShardReplicas {
 
 export interface AdmissionOptions {
   readonly nodeId: ReplicaId;
-  /** The id and peer address of each node of the initial cluster, including this one. */
+  /** The id and peer address of each node of the initial cluster. This node's address is '' if it has none. */
   readonly initialCluster: ReadonlyMap<ReplicaId, string>;
   /** The configuration, and its log index, that this node received when it joined a running cluster. */
   readonly joined?: { readonly conf: GroupConf; readonly index: number } | undefined;
@@ -332,8 +332,7 @@ export class Admission {
     const isStillWaiting =
       this.#mayHaveFormerCluster && this.#options.clock.now() - this.#startedAt < BOOTSTRAP_WAIT_MS;
     if (isStillWaiting || this.#hasFoundFormerCluster) return;
-    if (!this.membership.mayBeAdmitted || !this.#tryWrite(() => this.#options.storage.markInitialized()))
-      return;
+    if (!this.membership.mayBeAdmitted || !this.#tryWrite(() => this.#options.storage.markInitialized())) return;
     this.membership.admit();
     if (this.membership.ids.length > 1)
       this.#options.logger.info('this node was admitted to the cluster', { node: this.#options.nodeId });
@@ -387,7 +386,7 @@ export class Admission {
   }
 
   forgetNodes(isRemoved: (id: number) => boolean): void {
-    for (const part of [this.membership, this.#incarnations, this.#repair]) part.forgetNodes(isRemoved);
+    for (const component of [this.membership, this.#incarnations, this.#repair]) component.forgetNodes(isRemoved);
   }
 
   onMetaMessage(message: Message): void {
@@ -542,7 +541,7 @@ export class Admission {
   }
 }
 
-/** Returns 16 random hexadecimal digits. */
+/** Returns a directory id or an incarnation id: 16 random hexadecimal digits. Never zero, which stands for no id. */
 export function randomId(random: Random): string {
   const half = (): string => (1 + Math.floor(random() * 0xffff_ffff)).toString(16).padStart(8, '0');
   return half() + half();

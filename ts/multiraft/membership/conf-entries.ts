@@ -192,11 +192,13 @@ export class ConfEntries {
   /** Returns the first configuration on the way to `wanted`, or null if the change cannot begin now. */
   #plan(raft: RaftNode, wanted: GroupConf): RaftConfiguration | null {
     const configuration = raft.planConfChange(confStateOf(wanted));
+    // A string is the reason why Raft cannot begin the change.
     return typeof configuration !== 'string' && this.#options.removalGuard.allows(raft, configuration)
       ? configuration
       : null;
   }
 
+  /** Returns the configuration with the cluster's read lease setting, or null if there is nothing to change. */
   #withClusterLease(): GroupConf | null {
     const { conf } = this.#options.membership;
     const readLeaseMs = this.#options.clusterLeaseMs();

@@ -51,7 +51,7 @@ export class RemovalGuard {
     if (leaving.length === 0) return true;
     invariant(raft.termAt(raft.commit) === raft.term, 'a leader removes a member only after a commit in its term');
     const isLastCopy = leavesOneOldVoter(raft.conf, next);
-    const step = this.#currentStep(raft.commit, isLastCopy ? 'lastCopy' : 'removal');
+    const step = this.#beginOrContinueStep(raft.commit, isLastCopy ? 'lastCopy' : 'removal');
     const mayRequest = step.confirmations.startRound();
     const isGroupKept = this.#keepsGroup(step, raft.id, isLastCopy ? next.voters : remaining, mayRequest);
     // A joint configuration of the meta group blocks all its other changes, so leaving it does not wait for a shard.
@@ -59,6 +59,7 @@ export class RemovalGuard {
     return (!removesNodes || this.#keepsShards(step, leaving, mayRequest)) && isGroupKept;
   }
 
+  /** Returns whether one of the `remaining` members has confirmed a current copy of this group. */
   #keepsGroup(
     { confirmations, index }: Step,
     leader: ReplicaId,
@@ -79,8 +80,10 @@ export class RemovalGuard {
   // Why:     a majority of the voters in the shard map confirm the same members. A later configuration would have been
   //          committed by a majority of those voters, one of whom would report it.
   // Tested:  test/sim/scenarios/last-intact-replica.test.ts
+  /** Returns whether every shard has confirmed that it does not need the leaving nodes. */
   #keepsShards(step: Step, leavingNodes: readonly number[], mayRequest: boolean): boolean {
     const { shardMap, stateMachine } = this.#options.confirmations;
+    // Until its first split, the meta group has all keys, and there are no other shards.
     if (stateMachine.keyRange(META_GROUP)?.system !== true) return true;
     const { confirmations } = step;
     const isAwaited = (shard: ShardDescriptor): boolean => {
@@ -92,7 +95,7 @@ export class RemovalGuard {
       const isElsewhere = ![...nodes, ...learners].some((node) => leavingNodes.includes(node));
       return !isElsewhere || 2 * confirmations.ofShard(shard).filter(agrees).length <= nodes.length;
     };
-    // No shard loses a replica in this step, so none is scrubbed for it.
+    // No shard loses a replica in this step, so the purpose is never 'lastCopy', which would require a scrub.
     if (mayRequest)
       for (const { group } of shardMap.shards) confirmations.request(group, shardMap.nodesOf(group), 'removal');
     step.awaitedShard = shardMap.shards.find(isAwaited)?.group;
@@ -122,7 +125,8 @@ export class RemovalGuard {
     return this.#step !== undefined && this.#step.lastCheckedAt >= oldest ? this.#step : undefined;
   }
 
-  #currentStep(index: number, purpose: CopyRequest['purpose']): Step {
+  /** Continues the active step if its confirmations serve `purpose`, and otherwise begins a step at `index`. */
+  #beginOrContinueStep(index: number, purpose: CopyRequest['purpose']): Step {
     const { confirmations: options } = this.#options;
     const lastCheckedAt = options.clock.now();
     const active = this.#activeStep;
@@ -135,9 +139,9 @@ export class RemovalGuard {
 }
 
 /**
- * Returns whether the change keeps only one of several voters. Its data may have damage that nothing has read yet,
- * unlike that of a promoted learner, which has usually just received a snapshot. A learner that stays may have no data
- * at all.
+ * Returns whether the change keeps only one of several voters. That voter has the *last copy*, and must scrub it before
+ * it confirms, because old data may have damage that nothing has read yet. A promoted learner needs no scrub, because
+ * it has usually just received a snapshot. A learner that stays does not count, because it may have no data at all.
  */
 function leavesOneOldVoter({ voters, isJoint }: RaftConfiguration, next: RaftConfiguration): boolean {
   return !isJoint && voters.length > 1 && next.voters.length === 1 && next.voters.every((id) => voters.includes(id));

@@ -1,5 +1,5 @@
-// Log repair applies to the meta group. A damaged shard replica is replaced instead
-// (ts/multiraft/shards/lost-replicas.ts).
+// Log repair: a node that has lost part of the meta group's log receives it again, and does not vote until then. A
+// damaged shard replica is replaced instead (ts/multiraft/shards/lost-replicas.ts).
 
 import { invariant } from '../../base/invariant.js';
 import type { PeerHello } from '../../proto/peer-hello.js';

@@ -116,6 +116,7 @@ export class MembershipWarnings {
 /** Returns a warning if at least half of the voters have restarted with empty disks, or else undefined. */
 function wipedQuorumWarning(membership: Membership, peerTable: PeerTable): string | undefined {
   const { voters } = confStateOf(membership.conf);
+  // A refusal has a `subjectNode` only if that node's directory id is not the recorded one.
   const wiped = voters.filter((id) => peerTable.infoOf(id).error?.subjectNode === id);
   if (wiped.length * 2 < voters.length) return undefined;
   const reason = `node ${wiped.join(', ')} restarted without its data, so the nodes with data no longer form a quorum`;

@@ -109,6 +109,7 @@ export class PeerEvents implements NetworkHandler {
 
   #onTermStart(from: number, { group, term, index }: ControlMessage & { type: 'termStart' }): void {
     const replica = this.#options.scheduler.find(group);
+    // If the local configuration does not list the leader yet, its node id stands for its replica id.
     replica?.damage.checkLeaderEntry(replicaOnNode(replica.conf, from) || from, term, index, term);
   }
 
@@ -258,12 +259,12 @@ export class PeerEvents implements NetworkHandler {
     else if (type === 'load') service.onLoadReport(from, message);
     else {
       lifecycle.onControlMessage(from, message);
-      // This one is also a placement command, which makes the shard's leader remove the lost replica.
+      // `replicaLost` is also a placement command, which makes the shard's leader remove the lost replica.
       if (type === 'replicaLost') this.#onPlacementCommand(from, message);
     }
   }
 
-  /** Offers the confirmation to each kind of step that deletes data. Only the one with its id takes it. */
+  /** Passes the confirmation to all components that delete data. Each ignores the ids that it has not requested. */
   #onCopyConfirmation(from: number, confirmation: CopyConfirmation): void {
     const { scheduler, storeRepair, lifecycle, metaReplica } = this.#options;
     if (nodeOf(confirmation.replica) !== from) throw malformed(`node ${from} has confirmed another node's replica`);
@@ -296,7 +297,8 @@ export class PeerEvents implements NetworkHandler {
     const { scheduler, quiescence } = this.#options;
     const replica = scheduler.find(frame.group);
     if (replica === undefined || !this.#options.admission.isParticipating) return;
-    // An offer that is behind the commit index is refused, so neither its rows nor Raft's message would be checked.
+    // Check here whether the leader contradicts a committed entry. An offer that is behind the commit index is refused,
+    // so Raft's snapshot message, which `Replica.receive` would check, never arrives.
     if ('offer' in frame && from === nodeOf(replica.leader))
       replica.damage.checkLeaderEntry(replica.leader, frame.offer.term, frame.offer.index, frame.offer.logTerm);
     replica.snapshots.onFrame(from, frame, tail);

@@ -6,8 +6,12 @@ import type { PeerHello } from '../../proto/peer-hello.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { PeerError } from '../../transport/peer-error.js';
 
-/** The window of the alert EraftCrashLoop. It holds three restarts at the longest backoff of Kubernetes. */
+/**
+ * A peer's restart counts as recent for this long, as in the Prometheus alert EraftCrashLoop. The window holds three
+ * restarts at the longest backoff of Kubernetes.
+ */
 const RESTART_WINDOW_MS = 20 * 60_000;
+/** The number of starts that are remembered for each peer. */
 const STARTS_MAX = 100;
 
 const UNKNOWN_PEER: PeerInfo = {

@@ -92,13 +92,12 @@ interface SentRound {
 /** Sends one replica's rounds, reports their results, and asks all voters when a quorum is slow to reply. */
 export class ReplicaReadRounds {
   readonly #options: ReplicaReadRoundsOptions;
-  /**
-   * The latest unconfirmed round, and the one whose duration is being measured. Both are undefined if there is none.
-   */
+  /** The latest round that was sent. Undefined once all rounds have ended. */
   #latest: SentRound | undefined;
+  /** The unconfirmed round whose duration is being measured, and by whose deadline all voters are asked. */
   #timed: SentRound | undefined;
   #roundTripMs = 0;
-  /** The callbacks of `confirmLeadership`, by context. These contexts are negative, and the service uses the others. */
+  /** The callbacks of `confirmLeadership`, by the read's id (*context*). Only these reads have negative contexts. */
   readonly #callbacks = new Map<number, (isConfirmed: boolean) => void>();
   #lastContext = 0;
 

@@ -84,6 +84,7 @@ export class WallClocks {
   /** Returns an upper bound of the Unix time, which a quorum's clocks have not passed, or infinity if unknown. */
   latest(conf: RaftConfiguration): number {
     const now = this.#instant();
+    // `quorumValue` finds the highest value that a quorum has reached, so negation turns it into an upper bound.
     return -conf.quorumValue((replicaId) => -this.#boundsOf(nodeOf(replicaId), now).latest);
   }
 

@@ -10,6 +10,8 @@ export interface LostReplicasOptions {
 }
 
 const REPORT_INTERVAL_MS = 1_000;
+/** The warning lists the ids of up to this many shards, and otherwise only their number. */
+const LISTED_SHARDS_MAX = 5;
 
 // SAFETY: a shard replica may have lost votes or acknowledged entries, because its node's log is corrupt or was rolled
 // back.
@@ -68,8 +70,7 @@ export class LostReplicas {
   get warning(): string | undefined {
     const { groups } = this;
     if (groups.length === 0) return undefined;
-    // List the ids only if there are few.
-    const shards = groups.length > 5 ? `${groups.length} shards` : `shard ${groups.join(', ')}`;
+    const shards = groups.length > LISTED_SHARDS_MAX ? `${groups.length} shards` : `shard ${groups.join(', ')}`;
     return `this node's replicas of ${shards} may have lost acknowledged writes; each is replaced once its shard has a quorum without it`;
   }
 

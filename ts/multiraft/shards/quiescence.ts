@@ -13,6 +13,8 @@ import type { Replica } from '../replica.js';
 const IDLE_MS = 1_000;
 /** How often the leader of a quiescent group repeats its `quiesce` request, to show that it still leads. */
 const RECONFIRM_INTERVAL_MS = 60_000;
+/** A node counts as silent after an election timeout, so one late keep-alive must not be enough. */
+const KEEP_ALIVES_PER_ELECTION_TIMEOUT = 4;
 
 export interface QuiescenceOptions {
   readonly controlMessages: ControlMessageSender;
@@ -158,8 +160,8 @@ export class Quiescence {
       else if (idle?.index !== index) this.#idlePeriods.set(replica, { since: now, index });
       else if (now - idle.since >= IDLE_MS) this.#requestQuiesce(replica, now);
     }
-    // The remaining steps run four times per election timeout.
-    if (now + nextDelayMs - this.#lastLivenessCheckAt < this.#options.electionTimeoutMs / 4) return;
+    const checkIntervalMs = this.#options.electionTimeoutMs / KEEP_ALIVES_PER_ELECTION_TIMEOUT;
+    if (now + nextDelayMs - this.#lastLivenessCheckAt < checkIntervalMs) return;
     this.#lastLivenessCheckAt = now;
     this.#checkLiveness(now);
     this.#reconfirmLeaders(now);
@@ -176,7 +178,7 @@ export class Quiescence {
 
   /**
    * Once `RECONFIRM_INTERVAL_MS` has passed, a leader repeats its `quiesce` request, and unquiesces if the replies take
-   * longer than an election timeout. A follower unquiesces if no request arrives for a second such interval.
+   * longer than an election timeout. A follower unquiesces if no request arrives for twice that interval.
    */
   #reconfirmLeaders(now: number): void {
     for (const [replica, since] of this.#quiescentSince) {

@@ -4,7 +4,7 @@ import { makeReplicaId } from '../../proto/replica-ids.js';
 import type { ShardOrigin } from '../../proto/splitting.js';
 
 /** Returns true once a child has committed an entry of its own, which means that a quorum of its replicas exists. */
-type PendingChild = () => boolean;
+type HasChildCommitted = () => boolean;
 
 // SAFETY: the replicas of a split child are created at different times.
 // Claim:   the child always reaches a quorum, every member is eventually created, and no replica leads without the
@@ -20,8 +20,8 @@ type PendingChild = () => boolean;
 /** Tracks the splits of one group that are in progress. */
 export class SplitTracker {
   #lastSplitIndex = 0;
-  #pendingChildren: readonly PendingChild[] = [];
-  /** The number of this group's splits that were applied since this process started. */
+  #pendingChildren: readonly HasChildCommitted[] = [];
+  /** Grows with each applied split, when the child's local replica starts. Callers watch it only for changes. */
   appliedCount = 0;
 
   /** Returns whether the log has a split entry after `index`. */
@@ -38,9 +38,9 @@ export class SplitTracker {
     this.#lastSplitIndex = Math.min(this.#lastSplitIndex, index);
   }
 
-  onChildCreated(child: PendingChild): void {
+  onChildCreated(hasCommitted: HasChildCommitted): void {
     this.appliedCount += 1;
-    this.#pendingChildren = [...this.#pendingChildren, child];
+    this.#pendingChildren = [...this.#pendingChildren, hasCommitted];
   }
 
   /** Returns whether the most recently appended split entry is after log index `applied`, and at or before `target`. */
