@@ -203,7 +203,7 @@ export class ReplicaLifecycle {
         lastTime: time,
         nextRevision: revision + 1,
       };
-      const applied = { appliedIndex: index, appliedTerm: term, appliedRevision: revision, commit: index, term };
+      const applied = { appliedIndex: index, appliedRevision: revision, commit: index, term };
       const localReplica = this.#createReplica({ ...emptyRecovery(group), ...position, ...applied }, childConf, index);
       if (localReplica === null) continue;
       // The parent's leader campaigns at once, so that it keeps leading these keys.
