@@ -5,6 +5,7 @@ import { mayVote } from '../../base/labels.js';
 import { type MemberStep, type PlanMember, planMembers } from '../../placement/voters.js';
 import { confStateOf, isDiverged, ROLE } from '../../proto/group-conf.js';
 import type { NodeDeps } from '../node-deps.js';
+import { isEligible } from './node-eligibility.js';
 import type { PlacementHandler } from './placement-handler.js';
 
 const CHECK_INTERVAL_MS = 200;
@@ -27,12 +28,12 @@ type AutopilotDeps = NodeDeps<'cluster' | 'metaReplica' | 'network' | 'clock' | 
  */
 export class Autopilot {
   readonly #deps: AutopilotDeps;
-  readonly #placement: PlacementHandler;
+  readonly #placement: Pick<PlacementHandler, 'hostsShards'>;
   /** For each learner, the last result of `#isFit`, and the time at which this leader first saw that result. */
   #learners = new Map<number, { readonly isFit: boolean; readonly since: number }>();
   #checkedAt = Number.NEGATIVE_INFINITY;
 
-  constructor(deps: AutopilotDeps, placement: PlacementHandler) {
+  constructor(deps: AutopilotDeps, placement: Pick<PlacementHandler, 'hostsShards'>) {
     this.#deps = deps;
     this.#placement = placement;
   }
@@ -65,7 +66,7 @@ export class Autopilot {
     // A learner may hold a copy of the leader's data, so its vote would decide a dispute without the operator.
     if (cluster.membership.conf.verdict?.isDisputed) return false;
     const isCaughtUp = id === cluster.nodeId || cluster.metaReplica.isCaughtUp(id);
-    return isCaughtUp && this.#placement.isEligible(id) && !cluster.hasBrokenLink(id);
+    return isCaughtUp && isEligible(this.#deps, id) && !cluster.hasBrokenLink(id);
   }
 
   #plan(): MemberStep | undefined {

@@ -4,6 +4,7 @@ import { applyChange, type MemberView, type Removal, storedRemoval } from '../..
 import { confStateOf, isDecommissioning, isJoint } from '../../proto/group-conf.js';
 import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
+import { isReachable } from './node-eligibility.js';
 import type { PlacementHandler, RemovalProgress } from './placement-handler.js';
 
 /** A request has at least this long to be stored, even if its caller has stopped waiting. */
@@ -44,10 +45,10 @@ export class Decommissioner {
   readonly #finishing = new Set<number>();
 
   constructor(deps: DecommissionerDeps) {
-    const { cluster, network } = deps;
+    const { cluster } = deps;
     this.#deps = deps;
     this.#view = {
-      isConnected: (id) => id === cluster.nodeId || network.connected(id),
+      isConnected: (id) => isReachable(deps, id),
       isCaughtUp: (id) => cluster.metaReplica.isCaughtUp(id),
       labelsOf: (id) => cluster.labelsOf(id),
     };

@@ -18,6 +18,7 @@ import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
 import { Decommissioner } from './decommissioner.js';
+import { isReachable } from './node-eligibility.js';
 import type { PlacementHandler } from './placement-handler.js';
 
 interface MembershipHandlerDeps extends NodeDeps<'cluster' | 'metaReplica' | 'network' | 'clock'> {
@@ -134,8 +135,8 @@ export class MembershipHandler {
   }
 
   #changeTimeoutReason(): string {
-    const { cluster, network } = this.#deps;
-    const unreachable = cluster.membership.ids.filter((id) => id !== cluster.nodeId && !network.connected(id));
+    const { cluster } = this.#deps;
+    const unreachable = cluster.membership.ids.filter((id) => !isReachable(this.#deps, id));
     if (unreachable.length === 0) return 'a new voter must catch up with the leader first. Retry';
     const reason = `a quorum of the new voters must be running, but node ${unreachable.join(', ')} is unreachable`;
     return `${reason}. If it is permanently lost, remove it first (eraft node remove ${unreachable[0]})`;
@@ -177,8 +178,7 @@ export class MembershipHandler {
   }
 
   #nodeInfo({ members }: GroupConf, id: NodeId): NodeInfo {
-    const { cluster, network } = this.#deps;
-    const isLocalNode = id === cluster.nodeId;
+    const { cluster } = this.#deps;
     // A bit set. A member that is neither a voter nor a learner is only in the outgoing half of a joint configuration.
     const role = members.get(id)?.role ?? 0;
     return {
@@ -187,7 +187,7 @@ export class MembershipHandler {
       role: (role & ROLE.voter) !== 0 ? 'voter' : (role & ROLE.learner) !== 0 ? 'learner' : 'leaving',
       address: cluster.clientAddressOf(id) ?? null,
       peerAddress: cluster.membership.addressOf(id) ?? null,
-      connected: isLocalNode || network.connected(id),
+      connected: isReachable(this.#deps, id),
       leader: id === cluster.metaReplica.leader,
       decommission: members.get(id)?.decommission,
     };

@@ -2,22 +2,19 @@ import { fromLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { formatCount } from '../../base/format.js';
 import { formatKey } from '../../base/format-key.js';
-import { mayVote } from '../../base/labels.js';
-import { storedRemoval } from '../../multiraft/membership/changes.js';
 import { PlacementController } from '../../placement/controller.js';
 import { hasRoomForShard } from '../../placement/move-scheduler.js';
-import type { PlanNode } from '../../placement/plan-input.js';
 import { FIRST_SHARD, type ShardMapCache } from '../../placement/shard-map-cache.js';
 import { base64ToLatin1Key } from '../../placement/split-rules.js';
 import type { ControlMessage, LoadReport } from '../../proto/control-messages.js';
 import { frameBody, META_GROUP } from '../../proto/frame.js';
-import { isDecommissioning } from '../../proto/group-conf.js';
 import { decodePlacementRequest, encodeConfiguration, type PlacementRequest } from '../../proto/placement.js';
 import type { InternalClient } from '../internal-client.js';
 import type { NodeDeps } from '../node-deps.js';
 import { asEraftError, type PendingRequest } from '../pending-request.js';
 import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
 import type { SplitRule } from '../split/split-key.js';
+import { describeNodes, ineligibilityReason, isReachable } from './node-eligibility.js';
 import { SystemKeyClient } from './system-keys.js';
 
 const SHARDS_PER_NODE_MAX = 5_000;
@@ -27,11 +24,6 @@ const SHARDS_PER_NODE_MAX = 5_000;
  */
 const GROUP_STATE_BYTES = 512;
 const TIMEOUT_PREFIX = 'the placement request timed out, but may still complete';
-const DISK_ADVICE = {
-  full: 'is full. Free some disk space',
-  stalled: 'is not responding. Check the disk',
-  degraded: 'was recently full or stalled. Wait ten minutes',
-} as const;
 
 /** See `ClusterStatus.decommissioning`. */
 export type RemovalProgress = { readonly progress: string; readonly isPaused: boolean };
@@ -45,8 +37,8 @@ interface PlacementHandlerDeps
 }
 
 /**
- * Handles requests to list, split or move shards by passing them to the placement controller. Runs on the meta group's
- * leader.
+ * Runs the placement controller on the meta group's leader. Passes it the requests to list, split or move shards, and
+ * tells membership changes whether the shards still need a node.
  */
 export class PlacementHandler {
   readonly #deps: PlacementHandlerDeps;
@@ -72,7 +64,7 @@ export class PlacementHandler {
         const { voters, learners } = cluster.metaReplica.latestConf;
         return voters.includes(node) || learners.includes(node);
       },
-      nodes: () => this.#describeNodes(),
+      nodes: () => describeNodes(deps, this.#controller.replicationFactor),
       sendCommand,
       loadReportIntervalMs: deps.loadReportIntervalMs,
       scheduleTick: () => turns.requestControlTurn(),
@@ -154,34 +146,10 @@ export class PlacementHandler {
     });
     if (full !== undefined)
       return `${TIMEOUT_PREFIX}: the disk of node ${full} is too full for shard ${shard}. Free some disk space, or choose another node`;
-    const obstacle = nodes.map((id) => this.#ineligibilityReason(id)).find((reason) => reason !== undefined);
+    const obstacle = nodes.map((id) => ineligibilityReason(this.#deps, id)).find((reason) => reason !== undefined);
     return obstacle === undefined
       ? `${TIMEOUT_PREFIX}. Retry`
       : `${TIMEOUT_PREFIX}: ${obstacle}, or choose another node`;
-  }
-
-  /** Returns whether the node may be given replicas, leaderships or a vote now. */
-  isEligible(id: number): boolean {
-    return this.#ineligibilityReason(id) === undefined;
-  }
-
-  /** Returns why the node cannot receive replicas or leaders now, with advice. Undefined if the node is eligible. */
-  #ineligibilityReason(id: number): string | undefined {
-    const { cluster } = this.#deps;
-    if (!this.#isReachable(id)) return `node ${id} is unreachable. Start it`;
-    if (isDecommissioning(cluster.membership.conf, id))
-      return `node ${id} is decommissioning. Run eraft node cancel-removal ${id}`;
-    if (!mayVote(cluster.labelsOf(id))) return `node ${id} has the label vote=never. Remove the label`;
-    if (cluster.peers.get(id)?.isRepairing === true)
-      return `node ${id} is repairing its log. Wait for the repair to finish`;
-    const localHealth = cluster.progress.diskFull ? 'full' : 'healthy';
-    const health = id === cluster.nodeId ? localHealth : cluster.metaReplica.healthOf(id);
-    return health === 'healthy' ? undefined : `the disk of node ${id} ${DISK_ADVICE[health]}`;
-  }
-
-  /** Returns whether `id` is this node or a connected peer. */
-  #isReachable(id: number): boolean {
-    return id === this.#deps.cluster.nodeId || this.#deps.network.connected(id);
   }
 
   /** Returns whether any shard has a replica on `node`. */
@@ -198,7 +166,7 @@ export class PlacementHandler {
    */
   checkRemoval(node: number, replacement?: number): boolean {
     if (!this.hostsShards(node)) return true;
-    return (replacement !== undefined && !this.#isReachable(replacement)) || this.#controller.checkRemoval(node);
+    return (replacement !== undefined && !isReachable(this.#deps, replacement)) || this.#controller.checkRemoval(node);
   }
 
   /** Describes why a decommissioning node still has shards. */
@@ -232,38 +200,5 @@ export class PlacementHandler {
   /** Fails all pending placement requests. */
   failAll(makeError: () => EraftError): void {
     this.#controller.failAll(makeError);
-  }
-
-  /** Describes each node, as input to the placement controller. */
-  #describeNodes(): PlanNode[] {
-    const { cluster, limits } = this.#deps;
-    const { links, nodeReports } = cluster;
-    const { ids } = cluster.membership;
-    const eligible = new Set(ids.filter((id) => this.isEligible(id)));
-    // The replicas of a node that stays unreachable or must not vote are replaced, but only if enough eligible nodes
-    // remain: a replica that may come back is better than none.
-    const canReplace = eligible.size >= this.#controller.replicationFactor;
-    return ids.map((id) => {
-      const isLost = !this.#isReachable(id) && cluster.disconnectedFor(id).ms >= limits.replaceAfterMs;
-      const shouldBeReplaced = canReplace && (isLost || !mayVote(cluster.labelsOf(id)));
-      const { machine = '', zone = '' } = cluster.labelsOf(id);
-      const removal = storedRemoval(cluster.membership.conf, id);
-      const remainsInCluster = !shouldBeReplaced && removal === undefined;
-      return {
-        id,
-        machine,
-        zone,
-        remainsInCluster,
-        drainsOnlyIfSafe: !shouldBeReplaced && removal?.force === false,
-        isHealthy: eligible.has(id),
-        // Rounded, because each change causes a new plan.
-        roomBytes: Number(nodeReports.roomBytesOf(id).toPrecision(2)),
-        isUnreachable: !this.#isReachable(id),
-        isPartiallyPartitioned: cluster.hasBrokenLink(id),
-        ackTimesMs: links.hasSlowLinkOrDisk
-          ? Object.fromEntries(ids.map((peer) => [peer, links.ackTimeMs(id, peer)]))
-          : undefined,
-      };
-    });
   }
 }
