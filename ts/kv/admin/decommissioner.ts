@@ -7,13 +7,14 @@ import type { PendingRequest } from '../pending-request.js';
 import { isReachable } from './node-eligibility.js';
 import type { PlacementHandler, RemovalProgress } from './placement-handler.js';
 
-/** A request has at least this long to be stored, even if its caller has stopped waiting. */
+/** A removal stays in the queue of configuration changes at least this long, even if its caller stops waiting. */
 const STORE_GRACE_MS = 1_000;
 
 interface RemovalRequest {
   readonly node: number;
   readonly pending: PendingRequest;
   readonly graceEndsAt: number;
+  /** True once the meta group's configuration marks the node as decommissioning. */
   isStored: boolean;
 }
 
@@ -59,6 +60,7 @@ export class Decommissioner {
     const { metaReplica, placement, clock } = this.#deps;
     const node = removal.id;
     const request = { node, pending, graceEndsAt: clock.now() + STORE_GRACE_MS, isStored: false };
+    // The queue may repeat the check. One success suffices, because the drain pauses if it becomes unsafe later.
     let isChecked = false;
     const checkShards = (): boolean => {
       isChecked ||= placement.checkRemoval(node, removal.type === 'replace' ? removal.by : undefined);
@@ -112,6 +114,7 @@ export class Decommissioner {
     return (removal && this.#voterObstacleTo(removal)) ?? this.#shardObstacle() ?? { progress, isPaused: false };
   }
 
+  /** Describes the damaged shard, if any, that holds up the removal of nodes. */
   #shardObstacle(): RemovalProgress | undefined {
     const shard = this.#deps.cluster.shardAwaitedForRemoval;
     if (shard === undefined) return undefined;
@@ -142,6 +145,7 @@ export class Decommissioner {
     return !placement.hostsShards(removal.id) && this.#voterObstacleTo(removal) === undefined;
   }
 
+  /** Returns why the voters cannot do without the node yet. `applyChange` returns null while no successor is ready. */
   #voterObstacleTo(removal: Removal): RemovalProgress | undefined {
     const { conf } = this.#deps.cluster.membership;
     try {

@@ -27,13 +27,16 @@ interface MembershipHandlerDeps extends NodeDeps<'cluster' | 'metaReplica' | 'ne
   readonly backups: Pick<BackupProvider, 'claim' | 'status'>;
 }
 
-/** Handles requests to list or change the cluster's members. Runs on the leader of the meta group. */
+/**
+ * Handles requests to list or change the meta group's configuration, which holds the cluster's members and its
+ * replicated settings, such as continuous backup and read leases. Runs on the leader of the meta group.
+ */
 export class MembershipHandler {
   readonly decommissioner: Decommissioner;
   readonly #deps: MembershipHandlerDeps;
   readonly #placement: PlacementHandler;
   readonly #bootstrapId: string;
-  /** Claiming a backup target takes time. A claim that ends after a different change has arrived must not undo it. */
+  /** Claiming a backup target takes time. A slow claim must not undo a backup change that arrived later. */
   #latestBackupChange: MembershipChange | undefined;
 
   /** @param bootstrapId - Shows whether the cluster runs a key-value store or a custom state machine. */
@@ -112,8 +115,7 @@ export class MembershipHandler {
     }
     if (request.type === 'readLease' && clusterKind !== 'store')
       throw new EraftError('ERAFT_BAD_REQUEST', 'a replicated state machine does not support read leases');
-    // A join request has an id only if the joining node has a certificate. One is required if TLS is enabled and not
-    // optional.
+    // A join request has an id only if the joining node has a certificate, which mandatory TLS requires.
     if (request.type === 'join' && request.id === undefined && this.#deps.tls?.isOptional === false)
       throw new EraftError('ERAFT_TLS', 'cannot join without a node certificate. Create one with `eraft cert node`');
     // A new leader's log may hold a removal that its committed configuration does not show yet.
