@@ -1,8 +1,9 @@
-// A request from its arrival to its response, and the two bounds on its wait: a pool and a deadline.
+// A request from its arrival to its response. A pool (pools.ts) bounds the memory that it holds while it waits, and
+// routing/deadline-wheel.ts enforces its deadline.
 
 import { EraftError, type ErrorCode, errorMessage } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
-import { Pool } from '../base/pool.js';
+import type { Pool } from '../base/pool.js';
 import { encodeError } from '../proto/connection-frames.js';
 import { FRAME } from '../proto/frame.js';
 import type { FairShare } from './auth/quota.js';
@@ -158,7 +159,7 @@ export class PendingRequest {
     return true;
   }
 
-  /** Lasts for the rest of the request's life. The kind of request determines its only interceptor. */
+  /** Sets the request's only interceptor, which sees all further responses. */
   interceptWith(interceptor: ResponseInterceptor): void {
     this.#interceptor = interceptor;
   }
@@ -247,87 +248,12 @@ export function asEraftError(error: unknown): EraftError {
   return new EraftError('ERAFT_FAILED', message, { cause: error, outcome: 'not-applied' });
 }
 
-/** Returns a pool of `bytes` that also holds at most `requestsMax` requests. */
-export function requestPool(bytes: number, requestsMax = Number.POSITIVE_INFINITY): Pool {
-  return new Pool(bytes, { itemMin: Math.floor(bytes / requestsMax) });
-}
-
 /**
- * A Redis request can be larger than a small pool. It then counts as just over half of the pool, which so admits one
- * such request at a time, even while it is never empty.
+ * Returns the bytes that a request is charged in `pool`. A Redis request can be larger than a small pool. It then
+ * counts as just over half of the pool, so that one oversized request at a time is admitted even if the pool is never
+ * empty.
  */
 export function costIn(pool: Pool, frameBytes: number): number {
   const bytes = Math.min(frameBytes, Math.max(LIMITS.batchBytesMax, Math.ceil(pool.capacity / 2)));
   return Math.max(bytes + REQUEST_OVERHEAD_BYTES, pool.itemMin);
-}
-
-// The time span of one slot of `DeadlineWheel`, and the number of slots.
-const SLOT_MS = 32;
-const SLOTS = 256;
-/** With more requests than this between two ticks, a node is not idle even if it has answered them all. */
-const IDLE_REQUESTS_MAX = 16;
-
-/**
- * A timer wheel with the deadlines of all pending requests. Adding a request costs one array push, and a request that
- * completes in time needs no removal.
- */
-export class DeadlineWheel {
-  readonly #slots: PendingRequest[][] = Array.from({ length: SLOTS }, () => []);
-  /**
-   * The requests added since the last `advance`. They are not in a slot yet, because most complete before the next
-   * `advance`, and a slot would keep them in memory for seconds.
-   */
-  #recent: PendingRequest[] = [];
-  /** The requests that were in progress at the last `advance`. */
-  #inProgress: PendingRequest[] = [];
-  /** The last slot that was processed. Slots are numbered from time zero, and slot n is stored at index `n % SLOTS`. */
-  #currentSlot: number;
-
-  constructor(now: number) {
-    this.#currentSlot = Math.floor(now / SLOT_MS);
-  }
-
-  add(pending: PendingRequest): void {
-    this.#recent.push(pending);
-  }
-
-  get isIdle(): boolean {
-    if (this.#inProgress.length > 0 || this.#recent.length > IDLE_REQUESTS_MAX) return false;
-    return !this.#recent.some(({ isInProgress }) => isInProgress);
-  }
-
-  #insert(pending: PendingRequest): void {
-    // Use the slot after the deadline's slot, so that all deadlines in a slot have passed when it is processed.
-    const slot = Math.floor(pending.deadline / SLOT_MS) + 1;
-    // A deadline beyond the wheel's range goes into the last slot, and is inserted again from there.
-    const clampedSlot = Math.min(Math.max(slot, this.#currentSlot + 1), this.#currentSlot + SLOTS - 1);
-    this.#slots[clampedSlot % SLOTS]?.push(pending);
-  }
-
-  /** Fails all requests that are still pending. `inDoubt` is true for a request that may have been applied. */
-  failAll(makeError: (inDoubt: boolean) => EraftError): void {
-    const all = [...this.#slots, this.#recent].flatMap((slot) => slot.splice(0));
-    for (const pending of all) pending.fail(makeError(pending.mayBeApplied));
-  }
-
-  /** Calls `onExpired` for each pending request whose deadline has passed. */
-  advance(now: number, onExpired: (pending: PendingRequest) => void): void {
-    for (const pending of this.#recent) if (!pending.releaseIfAbandoned()) this.#insert(pending);
-    this.#inProgress = this.#inProgress.concat(this.#recent).filter(({ isInProgress }) => isInProgress);
-    this.#recent = [];
-    const lastSlot = Math.floor(now / SLOT_MS);
-    const firstSlot = Math.max(this.#currentSlot + 1, lastSlot - SLOTS + 1);
-    this.#currentSlot = Math.max(this.#currentSlot, lastSlot);
-    for (let slot = firstSlot; slot <= lastSlot; slot++) {
-      const slotIndex = slot % SLOTS;
-      const due = this.#slots[slotIndex] ?? [];
-      if (due.length === 0) continue;
-      this.#slots[slotIndex] = [];
-      for (const pending of due) {
-        if (pending.releaseIfAbandoned()) continue;
-        if (pending.deadline <= now) onExpired(pending);
-        else this.#insert(pending);
-      }
-    }
-  }
 }

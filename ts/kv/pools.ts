@@ -1,6 +1,11 @@
 import type { MemoryShares } from '../base/memory-budget.js';
+import { Pool } from '../base/pool.js';
 import type { NodeLimits } from '../multiraft/options.js';
-import { requestPool } from './pending-request.js';
+
+/** Returns a pool of `bytes` that also holds at most `requestsMax` requests. */
+export function requestPool(bytes: number, requestsMax = Number.POSITIVE_INFINITY): Pool {
+  return new Pool(bytes, { itemMin: Math.floor(bytes / requestsMax) });
+}
 
 /**
  * Creates a pool for each reason for which a request can wait, named like its share of the memory budget. They are

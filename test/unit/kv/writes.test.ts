@@ -5,7 +5,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seededRandom } from '../../../ts/base/random.js';
-import { PendingRequest, requestPool } from '../../../ts/kv/pending-request.js';
+import { PendingRequest } from '../../../ts/kv/pending-request.js';
+import { requestPool } from '../../../ts/kv/pools.js';
 import { LoadMeter } from '../../../ts/kv/split/load-meter.js';
 import { Counters } from '../../../ts/kv/status/metrics.js';
 import { LeaderWritePipeline, ResultDispatcher, type WritePipelineDeps } from '../../../ts/kv/write-pipeline.js';
