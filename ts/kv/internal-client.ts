@@ -1,7 +1,4 @@
-import { backoffMs } from '../base/backoff.js';
-import { type Clock, sleep } from '../base/clock.js';
-import { EraftError, type ErrorCode } from '../base/errors.js';
-import { stampRequest } from '../proto/command-batch.js';
+import { EraftError } from '../base/errors.js';
 import { decodeError } from '../proto/connection-frames.js';
 import { FRAME, frameBody } from '../proto/frame.js';
 import { malformed } from '../proto/table-reader.js';
@@ -12,15 +9,12 @@ import type { Router } from './routing/router.js';
 /** The body of the expected response, which is valid only during the callback, or the reason why there is none. */
 export type InternalResponse = Uint8Array | EraftError;
 
-/** The errors of a request that was forwarded to a node that has stopped, or that no longer leads. */
-const LEADER_CHANGE_CODES: readonly ErrorCode[] = ['ERAFT_NOT_LEADER', 'ERAFT_UNAVAILABLE', 'ERAFT_OUTCOME_UNKNOWN'];
-const RETRY_DELAYS = { initialMs: 10, maxMs: 500 };
 const NOTIFY_TIMEOUT_MS = 1_000;
 const DISCARD_RESPONSE: Requester = { alive: true, isInternal: true, reply: () => undefined };
 
 /**
  * Sends the requests that the node makes on its own behalf. A request is routed like that of a client, by the group and
- * with the timeout in its header, unless it is addressed to a peer. It is sent once; see `retryLeaderChanges`.
+ * with the timeout in its header, unless it is addressed to a peer. It is never retried.
  */
 export class InternalClient {
   readonly #router: Router;
@@ -70,66 +64,6 @@ export class InternalClient {
   }
 }
 
-/** The entry point of client requests, which `KvService` provides. */
-export interface ClientFrameHandler {
-  handle(frame: Uint8Array, requester: Requester): void;
-  /** Called when a requester sends nothing more. Only a node on another thread needs to be told. */
-  release?(requester: Requester): void;
-}
-
-/**
- * Like `InternalClient.request`, but with only the rights of a client, for a listener that acts on a client's behalf.
- * It fills in the frame's header, and `decode` may keep its argument.
- */
-export function requestAsClient<T>(
-  service: ClientFrameHandler,
-  { frame, kind, group, timeoutMs }: { frame: Uint8Array; kind: number; group: number; timeoutMs: number },
-  responseKind: number,
-  decode: (body: Uint8Array) => T,
-  caller?: Requester['caller'],
-): Promise<T> {
-  // Each request has its own requester, so ids need not differ. Zero is the id of leader hints.
-  stampRequest(frame, kind, /* requestId */ 1, Math.max(1, Math.ceil(timeoutMs)), group);
-  const decodeCopy = (body: Uint8Array): T => decode(copyBody(body));
-  const send = ({ reply }: Requester): void => {
-    const requester: Requester = {
-      alive: true,
-      caller,
-      reply(response) {
-        if (response[0] !== FRAME.leader) service.release?.(requester);
-        reply(response);
-      },
-    };
-    service.handle(frame, requester);
-  };
-  return responseTo(send, responseKind, decodeCopy);
-}
-
-/**
- * Repeats `attempt` while it fails because the leader has changed, until `deadline`. The attempt must be idempotent.
- * After an attempt with an unknown outcome, no error is reported as `not-applied`.
- */
-export async function retryLeaderChanges<T>(clock: Clock, deadline: number, attempt: () => Promise<T>): Promise<T> {
-  let isInDoubt = false;
-  for (let retries = 0; ; retries++) {
-    try {
-      return await attempt();
-    } catch (error) {
-      if (!EraftError.is(error)) throw error;
-      isInDoubt ||= error.outcome === 'unknown';
-      const delayMs = backoffMs(RETRY_DELAYS, retries);
-      // The next attempt must have at least as much time as the delay before it.
-      if (LEADER_CHANGE_CODES.includes(error.code) && clock.now() + 2 * delayMs < deadline) {
-        await sleep(clock, delayMs);
-        continue;
-      }
-      if (!isInDoubt || error.outcome === 'unknown') throw error;
-      const message = `the write was sent and may have been applied: ${error.message}`;
-      throw new EraftError('ERAFT_OUTCOME_UNKNOWN', message, { cause: error });
-    }
-  }
-}
-
 /** Returns the requester of one internal request. It skips leader hints, which can precede the response. */
 function internalRequester(responseKind: number, onResponse: (response: InternalResponse) => void): Requester {
   return {
@@ -157,8 +91,8 @@ export function copyBody(body: Uint8Array): Uint8Array {
   return new Uint8Array(body);
 }
 
-/** The promise form of `internalRequester`. */
-function responseTo<T>(
+/** Passes a new requester to `send`, and resolves with the decoded response that the requester receives. */
+export function responseTo<T>(
   send: (requester: Requester) => void,
   responseKind: number,
   decode: (body: Uint8Array) => T,

@@ -5,7 +5,7 @@ import type { NodeAddress } from '../base/errors.js';
 import type { TrendPoint } from '../doctor/trend.js';
 import type { AccessControl } from '../kv/auth/access-control.js';
 import type { EventLog } from '../kv/events/event-log.js';
-import type { ClientFrameHandler } from '../kv/internal-client.js';
+import type { ClientFrameHandler } from '../kv/listener-request.js';
 import type { BatchReader } from '../kv/reads/plain-reads.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
 import type { FullClusterStatus, FullNodeStatus } from '../kv/status/status.js';

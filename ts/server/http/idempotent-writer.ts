@@ -19,7 +19,7 @@ import type { Condition, KeyValue } from '../../client/key-value.js';
 import { errorOf, operationResultsOf } from '../../client/writes/call.js';
 import { conditionCommand, operationCommand } from '../../client/writes/transact-commands.js';
 import type { Caller } from '../../kv/auth/access-control.js';
-import { requestAsClient, retryLeaderChanges } from '../../kv/internal-client.js';
+import { requestAsClient, retryLeaderChanges } from '../../kv/listener-request.js';
 import { COMMAND, COMMAND_FLAG, createCommand, encodeCommands, operandOf } from '../../proto/command-batch.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { BATCH_STATUS, type CommandResult, decodeResultBatch, rejectionOf } from '../../proto/result-batch.js';
