@@ -1,5 +1,4 @@
-// Records what happens to the cluster without a request: elections, and changes of its nodes and shards.
-import { createLogger, type Logger } from '../../base/logger.js';
+// Records what happens to the cluster without a request: elections, damage, and changes of its nodes.
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { META_GROUP } from '../../proto/frame.js';
@@ -8,6 +7,11 @@ import type { RecordEvent } from './event.js';
 
 /** A peer that has never been connected gets this long to start. */
 const STARTUP_GRACE_MS = 30_000;
+/**
+ * `eraft restore` and `eraft recover` skip at least this many revisions (native/core/src/engine/restore.rs). A cluster
+ * that starts empty has far fewer before it forms.
+ */
+const RESTORED_REVISION_MIN = 2 ** 32;
 
 export class ClusterEvents {
   readonly #cluster: ClusterView;
@@ -33,8 +37,7 @@ export class ClusterEvents {
     if (role !== 'leader' || this.#ledTerms.get(replica) === term) return;
     this.#ledTerms.set(replica, term);
     const { nodeId, membership } = this.#cluster;
-    // `eraft restore` and `eraft recover` skip at least 2^32 revisions. No other cluster has so many before it forms.
-    if (groupId === META_GROUP && membership.clusterId === undefined && replica.lastRevision >= 2 ** 32)
+    if (groupId === META_GROUP && membership.clusterId === undefined && replica.lastRevision >= RESTORED_REVISION_MIN)
       this.#record({ type: 'admin', message: 'this cluster was created by a restore or an unsafe recovery' });
     // The first election is part of forming a cluster, and a single node elects itself at every start.
     if (membership.ids.length === 1 || term === 1) return;
@@ -106,20 +109,4 @@ export class ClusterEvents {
     const { nodeId, membership } = this.#cluster;
     return !membership.ids.some((other) => other < nodeId && other !== node && this.#network.connected(other));
   }
-}
-
-/** Returns a logger that also records the structured log events of placement, the autopilot and continuous backup. */
-export function recordingLogger(logger: Logger, record: RecordEvent): Logger {
-  return createLogger((level, message, fields) => {
-    logger[level](message, fields);
-    const { event, shard, nodes, from, by } = fields ?? {};
-    const subject = { node: undefined, shard: Number(shard) };
-    const origin = from === undefined ? '' : ` from shard ${from} (${by})`;
-    if (event === 'shard-split')
-      record({ type: event, ...subject, message: `a split created shard ${shard}${origin}` });
-    else if (event === 'shard-moved')
-      record({ type: event, ...subject, message: `shard ${shard} is now on nodes ${nodes}` });
-    else if (event === 'vote-moved') record({ type: 'admin', message });
-    else if (String(event).startsWith('backup-')) record({ type: event as `backup-${string}`, message });
-  });
 }
