@@ -1,8 +1,10 @@
 // Records the events that request frames cause. This happens on the node that receives a request from its client,
-// because only that node knows the user. The same pass over a write rejects the commands that only nodes may send.
+// because only that node knows the user.
+//
+// Commands that only nodes may send are rejected here too, so that an ordinary write is searched only once.
 import { EraftError } from '../../base/errors.js';
 import type { KeyRange } from '../../base/key-range.js';
-import { COMMAND, decodeTopLevelCommands, hasCommandKind, KIND_SPECS } from '../../proto/command-batch.js';
+import { COMMAND, type DecodedCommand, decodeTopLevelCommands, hasCommandKind, KIND_SPECS } from '../../proto/command-batch.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { BATCH_STATUS, decodeResultBatch, type ResultBatch } from '../../proto/result-batch.js';
 import { malformed } from '../../proto/table-reader.js';
@@ -33,18 +35,21 @@ export class RequestEvents {
     this.#record = record;
   }
 
-  /** @throws EraftError ERAFT_BAD_REQUEST */
+  /** @throws EraftError ERAFT_BAD_REQUEST if a write is malformed, or has a command that only nodes may send. */
   onRequest(frame: Uint8Array, pending: PendingRequest): void {
     const { isInternal, isShared, caller } = pending.requester;
     if (isInternal || isShared) return;
-    if (pending.isWrite) this.#observeWrite(frameBody(frame), pending);
+    if (pending.isWrite) this.#checkAndObserveWrite(frameBody(frame), pending);
     else if (caller === undefined && isAuditedKind(this.#rules, pending.kind))
       this.#observeEmbeddedAction(frame, pending);
   }
 
-  #observeWrite(body: Uint8Array, pending: PendingRequest): void {
+  #checkAndObserveWrite(body: Uint8Array, pending: PendingRequest): void {
     if (!hasCommandKind(body, OBSERVED_COMMANDS)) return;
-    const deletions = deletionsIn(body);
+    const commands = decodeTopLevelCommands(body);
+    if (commands.some(({ kind }) => INTERNAL_COMMANDS.includes(kind)))
+      throw malformed('a command that only nodes may send');
+    const deletions = deletionsIn(commands);
     const { caller } = pending.requester;
     const record: RecordEvent = caller === undefined ? this.#record : (event) => caller.recordEvent(event);
     pending.observeResponses((frame) => {
@@ -69,12 +74,10 @@ export class RequestEvents {
   }
 }
 
-/** @throws EraftError ERAFT_BAD_REQUEST if the batch has a command that only nodes may send. */
-function deletionsIn(body: Uint8Array): Deletions {
+function deletionsIn(commands: readonly DecodedCommand[]): Deletions {
   const copy = (bound: Uint8Array): Uint8Array => new Uint8Array(bound.subarray(0, BOUND_BYTES_MAX));
   const deletions = new Map<number, KeyRange>();
-  for (const [position, { kind, key, value }] of decodeTopLevelCommands(body).entries()) {
-    if (INTERNAL_COMMANDS.includes(kind)) throw malformed('a command that only nodes may send');
+  for (const [position, { kind, key, value }] of commands.entries()) {
     if (kind === COMMAND.deleteRange) deletions.set(position, { first: copy(key), end: copy(value) });
   }
   return deletions;
