@@ -1,12 +1,14 @@
-// Bounds the events that a node sends to the event log in one batch.
+// Bounds the events that a node sends to the event log in one batch. The log stores events in several *rings*, each
+// for some types, so that frequent events evict only the older events of their own ring.
 import { ringOf, type StoredEvent } from '../../proto/events.js';
 
 /** The most distinct events of one type in a batch. Further ones are only counted, in summary events. */
 const DISTINCT_MAX = 8;
 /** The most users that get a summary event of their own, per type. All other users share one. */
 const COUNTED_USERS_MAX = 4;
-/** The limit of native/core/src/store/apply/events.rs. */
+/** The size limit of an encoded event. It must match native/core/src/store/apply/events.rs. */
 const EVENT_BYTES_MAX = 1024;
+/** An event's message, detail and user are each cut to this many characters. */
 const TEXT_LENGTH_MAX = 400;
 /**
  * A range deletion of at least this many keys shares the limit and the ring of `flush` events (FLUSHDB and FLUSHALL),

@@ -124,6 +124,7 @@ export class EventLog {
     });
   }
 
+  /** Returns the sender's id and the batch's sequence number, each as 48 bits in hex. They identify a retry. */
   #nextBatchId(): string {
     const hex = (value: number): string => value.toString(16).padStart(12, '0');
     this.#sender ??= hex(Math.floor(this.#deps.random() * 2 ** 48));

@@ -34,6 +34,7 @@ const SETTING_ACTIONS = /^(nodes\.(voters|readLease|costBudgets)|shards\.(limits
 export function auditEvent(action: string, details: object | undefined, outcome: string): NewEvent | undefined {
   // Flushes are recorded where they are executed, because a script or transaction can also contain one.
   if (action.startsWith('redis.') || ['shards.check', 'shards.raiseRevision'].includes(action)) return undefined;
+  // These are the outcomes of an action that has, or may have, taken effect.
   if (!['ok', 'unknown', 'ERAFT_TIMEOUT', 'ERAFT_OUTCOME_UNKNOWN'].includes(outcome)) return undefined;
   const parameters = JSON.stringify(details ?? {});
   return {
