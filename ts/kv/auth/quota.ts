@@ -1,10 +1,14 @@
-// Per-user limits on one node, summed over all of the user's connections on all listener threads. A limit is
-// checked before it is charged, so each further thread can exceed it by one request at a time.
+// The three limits on what one user takes from a node: `Quota` enforces the limits that an administrator has set,
+// `FairShare` paces the user's work in the state machine, and `Slots` divides connections and requests among users.
+//
+// All three count in shared memory (`UserUsage`), so they cover the user's connections on all listener threads. A limit
+// is checked before it is charged, so each further thread can exceed it by one request at a time.
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB, MiB } from '../../base/limits.js';
 import { leavesEnoughFree } from '../../base/pool.js';
 import { type SharedNumber, sharedNumbers } from '../../base/shared-numbers.js';
+import { DEFAULT_COST_BUDGETS } from '../../proto/cost-budgets.js';
 import type { UserLimits } from '../../proto/users.js';
 
 const RATES = ['requestsPerSecond', 'bytesPerSecond'] as const;
@@ -22,7 +26,10 @@ export const SLOT_KINDS = [
 ] as const;
 export type SlotKind = (typeof SLOT_KINDS)[number];
 
-/** Returns the state of one user's `Quota` and `FairShare`. */
+/**
+ * Returns one user's counters, in `memory` if another thread has created them. `blockingWatches` counts the watches of
+ * the user's blocked Redis clients (ts/redis/listener/wait-queues.ts).
+ */
 export const userUsage = (memory?: SharedArrayBuffer) =>
   sharedNumbers([...RATES, 'connections', 'watches', 'blockingWatches', 'workCoveredAt', ...SLOT_KINDS], memory);
 export type UserUsage = ReturnType<typeof userUsage>;
@@ -38,10 +45,10 @@ export const WORK_PER_REQUEST = 64 * KiB;
 /** The work of scanning one key, as the state machine counts it. */
 export const KEY_WORK = 256;
 /** The default cost budget of a restricted user, which takes about 0.1 s to use up. */
-export const SCRIPT_WORK_MAX = 64 * MiB;
+export const SCRIPT_WORK_MAX = DEFAULT_COST_BUDGETS.restricted;
 /** A user's share of the state machine: about 40% of its time. */
 export const WORK_PER_MS = (256 * MiB) / 1000;
-/** A user may be ahead of that share by this much. */
+/** A user is delayed only once its work exceeds `WORK_PER_MS` by this many milliseconds' worth. */
 const WORK_BURST_MS = 200;
 /** Beyond this delay, unknown work is not charged, because an outage leaves the work of many requests unknown. */
 const UNKNOWN_WORK_DELAY_MS = 5_000;
