@@ -324,7 +324,11 @@ export class Caller {
         'this node cannot reach a leader to confirm that its user data is current. Retry, or use another node',
       );
     const missing = permissions.find((permission) => !this.isPermitted(permission));
-    if (missing === undefined) return undefined;
+    return missing === undefined ? undefined : this.#deny(missing);
+  }
+
+  /** Writes the denial to the audit log, and returns the error for the client. */
+  #deny(missing: Permission): EraftError {
     const noun = 'keys' in missing && missing.isChannel ? 'channel' : 'key';
     const action = 'keys' in missing ? `${missing.right} these ${noun}s` : RIGHT_DESCRIPTIONS[missing.right];
     const forbiddenError = new EraftError('ERAFT_FORBIDDEN', `${this.name} may not ${action}`);
