@@ -9,6 +9,8 @@ const LOCAL_POLL_MS = 200;
 const LEADER_POLL_MS = 2_000;
 /** How long a new table waits for the disk before it is loaded anyway. */
 export const LOAD_DELAY_MS_MAX = 1_000;
+/** Lower than every revision, including the 0 of a table that was never written. */
+const NOT_LOADED = -1;
 const ignore = (): void => undefined;
 
 export interface UserRefresherDeps extends NodeDeps<'cluster' | 'turns' | 'clock' | 'logger'> {
@@ -21,14 +23,15 @@ export interface UserRefresherDeps extends NodeDeps<'cluster' | 'turns' | 'clock
  *
  * The refresher polls the local store, which works without a quorum. It also queries the leader every few seconds and
  * when a peer reports a change, so that a node with a long apply backlog does not use outdated users. The table with
- * the higher revision wins. To *load* a table is to start enforcing it.
+ * the higher revision wins. To *load* a table is to start enforcing it. A table is first saved in the *users file*
+ * of the data directory, because the store can fall back to an older state in a crash.
  *
  * SAFETY: a node serves users without a quorum of the meta group.
  * Claim:   once a revocation has reported success, no node accepts the revoked access, even after a crash.
  * Why:     success requires every member to confirm that its users file has the table (`waitUntilDurable`), and a
- *          restart loads no table older than that file's. A node that joins later has no such file. It loads no table
- *          from its store until it has applied the configuration that added it, which follows the revocation in the
- *          log.
+ *          restart loads no table older than that file's. A node that joins later has no users file. It loads no
+ *          table from its store until it has applied the configuration that added it, which follows the revocation in
+ *          the log.
  * Assumes: the data directory is not replaced by an older copy.
  * Tested:  test/integration/auth/cluster.test.ts, test/unit/scenarios/users.test.ts
  */
@@ -36,12 +39,12 @@ export class UserRefresher {
   readonly #deps: UserRefresherDeps;
   readonly #accounts: Accounts;
   readonly #onChange: () => void;
-  /** The revision of the loaded user table, or -1 before the first load. */
-  #revision = -1;
+  /** The revision of the loaded user table. */
+  #revision = NOT_LOADED;
   #loadedTable = NO_USERS;
   /** The newest table that is in the users file, or is being written to it. */
   #newest: VersionedUserTable | undefined;
-  /** After such damage, only the leader can supply the first table: the store may lack a confirmed revocation. */
+  /** If the users file was damaged, the first table must come from the leader: the store may lack a revocation. */
   readonly #wasFileDamaged: boolean;
   #hasComparedWithLeader = false;
   /** A table from a diverged replica, which the leader's has replaced. */
@@ -68,7 +71,7 @@ export class UserRefresher {
   }
 
   tick(now: number): void {
-    if (this.#revision >= 0 && now - this.#localPolledAt < LOCAL_POLL_MS) return;
+    if (this.#revision !== NOT_LOADED && now - this.#localPolledAt < LOCAL_POLL_MS) return;
     this.#localPolledAt = now;
     // A failed poll is retried on a later tick.
     if (!this.#isPollingLocal) this.#pollLocal().catch(ignore);
@@ -87,11 +90,11 @@ export class UserRefresher {
       if (isWrong && earlier === this.#newest) {
         this.#rejected = earlier;
         this.#newest = undefined;
-        // Lets `loadIfNewer` accept the leader's table, although its revision is not higher.
+        // Lets `#loadIfNewer` accept the leader's table, although its revision is not higher.
         this.#revision = Math.min(this.#revision, latest.revision - 1);
       }
       this.#hasComparedWithLeader = true;
-      await this.loadIfNewer(latest);
+      await this.#loadIfNewer(latest);
     }
     this.#accounts.markConfirmed(now);
   }
@@ -134,16 +137,16 @@ export class UserRefresher {
   async #pollLocal(): Promise<void> {
     const { userStore, cluster } = this.#deps;
     const { appliedIndex, isQuarantined } = cluster.metaReplica;
-    if (appliedIndex === this.#polledAppliedIndex || (this.#revision < 0 && !this.#mayLoadFirstTable)) return;
+    if (appliedIndex === this.#polledAppliedIndex || (this.#revision === NOT_LOADED && !this.#mayLoadFirstTable)) return;
     this.#isPollingLocal = true;
     try {
       if (isQuarantined) {
-        if (this.#newest !== undefined) await this.loadIfNewer(this.#newest);
+        if (this.#newest !== undefined) await this.#loadIfNewer(this.#newest);
         return;
       }
       const revision = await userStore.localRevision();
       const newest = this.#newest;
-      await this.loadIfNewer(newest === undefined || revision > newest.revision ? await userStore.readLocal() : newest);
+      await this.#loadIfNewer(newest === undefined || revision > newest.revision ? await userStore.readLocal() : newest);
       this.#polledAppliedIndex = appliedIndex;
     } finally {
       this.#isPollingLocal = false;
@@ -161,18 +164,18 @@ export class UserRefresher {
     }
   }
 
-  /** Calls `loadIfNewer`, which waits for the disk, only if the table changes the user `name`. */
+  /** Loads `latest` only if it changes the user `name`, because loading waits for the disk. */
   async loadIfUserChanged(name: string | undefined, latest: VersionedUserTable): Promise<void> {
     const userIn = ({ users }: UserTable) => users.find((user) => user.name === name);
     if (JSON.stringify(userIn(latest.table)) !== JSON.stringify(userIn(this.#loadedTable)))
-      await this.loadIfNewer(latest);
+      await this.#loadIfNewer(latest);
   }
 
   /**
    * Loads a table once it is durable, so that a crash cannot bring back an older one. If the disk is unhealthy or too
    * slow, the table is loaded without that guarantee, because the node would otherwise keep granting revoked access.
    */
-  async loadIfNewer(offered: VersionedUserTable): Promise<void> {
+  async #loadIfNewer(offered: VersionedUserTable): Promise<void> {
     if (offered.revision <= this.#revision || isDeepStrictEqual(offered, this.#rejected)) return;
     const { cluster, clock, usersFile } = this.#deps;
     if (this.#newest === undefined || offered.revision > this.#newest.revision) {
