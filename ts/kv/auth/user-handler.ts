@@ -10,6 +10,7 @@ import type { InternalClient } from '../internal-client.js';
 import type { PendingRequest } from '../pending-request.js';
 import { AccessControl, type AccessPolicy, ALLOW_ALL_POLICY, ANONYMOUS_USER } from './access-control.js';
 import { Accounts, type AccountsCopy, ENABLE_CERTIFICATES_ADVICE } from './accounts.js';
+import { type AccountsSubscriber, AccountsSubscribers } from './accounts-subscribers.js';
 import { AuditLog } from './audit.js';
 import { LOAD_DELAY_MS_MAX, UserRefresher, type UserRefresherDeps } from './user-refresher.js';
 import {
@@ -40,7 +41,7 @@ interface AppliedChange {
 const QUEUED_CHANGES_MAX = 256;
 /** How long a revocation waits for the nodes to confirm it. Shorter than the default timeout of a call. */
 const CONFIRM_TIMEOUT_MS = 3_000;
-/** How long any other change waits for the nodes to load it. */
+/** How long any other change waits for the nodes to load it: their wait for the disk, plus the round trips. */
 const REFRESH_TIMEOUT_MS = LOAD_DELAY_MS_MAX + 500;
 
 /** What a listener thread's copy of the accounts depends on, apart from the users. */
@@ -60,9 +61,6 @@ export interface SharedAccess {
   unsubscribe(): void;
 }
 
-/** Resolves once its thread uses the copy, and has closed the callers that it revokes. */
-type AccountsSubscriber = (accounts: AccountsCopy) => Promise<void>;
-
 interface UserHandlerDeps extends UserRefresherDeps {
   readonly wallClocks: WallClocks;
   readonly client: InternalClient;
@@ -73,7 +71,8 @@ interface UserHandlerDeps extends UserRefresherDeps {
 
 /**
  * Handles requests to list or change users and their tokens, on any node. All users are stored in one replicated value,
- * the user table.
+ * the user table. A change is answered only after the nodes have been told to enforce it, so this class also owns the
+ * node's `AccessControl` and the accounts on which it is based.
  *
  * SAFETY: concurrent and retried user changes.
  * Claim:   each change is applied once and does not undo another change. In particular, a revoked token stays revoked.
@@ -89,8 +88,7 @@ export class UserHandler {
   /** Keeps this node's copy of the user table up to date. Undefined if access control is disabled. */
   readonly #refresher: UserRefresher | undefined;
   readonly #hasCustomPolicy: boolean;
-  /** The listener threads, each with its confirmation of the latest change. */
-  readonly #subscribers = new Map<AccountsSubscriber, Promise<boolean>>();
+  readonly #subscribers = new AccountsSubscribers();
   /** The tail of the queue that serializes user changes on this node. Never rejects. */
   #queueTail: Promise<unknown> = Promise.resolve();
   #queuedCount = 0;
@@ -123,7 +121,7 @@ export class UserHandler {
     if (this.#accounts === undefined) return;
     this.#accounts.setRootToken(token);
     this.#onAccountsChanged(this.#accounts);
-    await Promise.all(this.#subscribers.values());
+    await this.#subscribers.confirmations();
   }
 
   /**
@@ -134,7 +132,7 @@ export class UserHandler {
    */
   share(subscriber: AccountsSubscriber): SharedAccess {
     if (this.#hasCustomPolicy) throw new EraftError('ERAFT_CONFIG', 'a custom access policy needs listenerThreads: 0');
-    this.#subscribers.set(subscriber, Promise.resolve(true));
+    this.#subscribers.add(subscriber);
     return {
       accounts: this.#accounts?.copy,
       state: () => ({
@@ -148,12 +146,7 @@ export class UserHandler {
   }
 
   #onAccountsChanged({ copy }: Accounts): void {
-    const confirm = (subscriber: AccountsSubscriber): Promise<boolean> =>
-      subscriber(copy).then(
-        () => true,
-        () => false,
-      );
-    for (const subscriber of this.#subscribers.keys()) this.#subscribers.set(subscriber, confirm(subscriber));
+    this.#subscribers.publish(copy);
     this.access.revalidateCallers();
   }
 
@@ -204,19 +197,8 @@ export class UserHandler {
     await this.#refresher?.refresh();
     if (durably && (await this.#refresher?.waitUntilDurable(deadline)) === false)
       throw new EraftError('ERAFT_UNAVAILABLE', 'this node has not written the latest user table to disk yet');
-    if (this.#subscribers.size > 0 && !(await this.#haveThreadsConfirmed(deadline)))
+    if (!this.#subscribers.isEmpty && !(await this.#subscribers.haveConfirmedBy(this.#deps.clock, deadline)))
       throw new EraftError('ERAFT_UNAVAILABLE', 'a listener thread of this node has not loaded the latest user table');
-  }
-
-  #haveThreadsConfirmed(deadline: number): Promise<boolean> {
-    const { clock } = this.#deps;
-    return new Promise((resolve) => {
-      const timer = clock.after(Math.max(1, deadline - clock.now()), () => resolve(false));
-      void Promise.all(this.#subscribers.values()).then((confirmations) => {
-        timer.cancel();
-        resolve(!confirmations.includes(false));
-      });
-    });
   }
 
   #enqueue<T>(task: () => Promise<T>): Promise<T> {
