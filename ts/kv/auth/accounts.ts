@@ -7,7 +7,7 @@
 //          unreadable, or missing from a backup is treated as empty.
 // Limits:  a partitioned node may miss a revocation, which then does not report success (see user-refresher.ts). With
 //          `maxAgeMs`, users are allowed only stale reads and status requests unless a quorum has confirmed the table
-//          that recently.
+//          within `maxAgeMs`.
 // Tested:  test/integration/auth
 import { equalBytes } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
@@ -33,7 +33,7 @@ interface Account extends Identity {
   readonly usage: UserUsage;
 }
 
-/** What a listener thread needs for the same decisions, and to charge the same quotas. */
+/** What a listener thread needs to make the same decisions as the Raft thread, and to charge the same quotas. */
 export interface AccountsCopy {
   readonly rootHash: string | undefined;
   readonly maxAgeMs: number | undefined;
@@ -60,8 +60,8 @@ export class Accounts {
   #users: readonly SharedUser[] | undefined;
   /** The hash of the root token, which is set in the node's options and grants all rights. */
   #rootHash: string | undefined;
-  /** A monotonic clock. `#unixMs` is the time on which the nodes agree, by which tokens expire. */
   readonly #clock: Clock;
+  /** The time on which the nodes agree, by which tokens expire. */
   readonly #unixMs: () => number;
   readonly #costBudget: () => number;
   /** The accounts by user name. Undefined until the user table has been loaded. */
@@ -114,7 +114,8 @@ export class Accounts {
   };
 
   /**
-   * Like `policy`. A client without a token may have a certificate that this node has not asked for, and is told so.
+   * Returns `policy` with a more helpful error for a client without credentials: if some users authenticate by
+   * certificate but this node asks for none, the error says how to enable certificates.
    */
   policyWith(acceptsCertificates: () => boolean): AccessPolicy {
     return (protocol, credentials) => {
@@ -130,7 +131,10 @@ export class Accounts {
     return { rootHash: this.#rootHash, maxAgeMs: this.#maxAgeMs, users: this.#users };
   }
 
-  /** Must receive every copy in order, so that it replaces the same accounts as the original does. */
+  /**
+   * Adopts the Raft thread's accounts on a listener thread. No copy may be skipped or reordered: an account gets new
+   * usage counters when its rights change, and both threads must switch to them.
+   */
   load({ rootHash, users }: AccountsCopy): void {
     this.#rootHash = rootHash;
     if (users !== undefined) this.setUsers(users);

@@ -26,7 +26,8 @@ export interface AuditAction {
 const LIMITED_LINES_PER_SECOND_MAX = 10;
 
 /**
- * Limits the rate of one kind of audit line. The CLI's limiter exempts audit lines, because most must never be dropped.
+ * Limits the rate of one kind of audit line. The general rate limit of the CLI's logger exempts all audit lines,
+ * because most kinds must never be dropped.
  */
 class LineLimiter {
   readonly #clock: Clock;

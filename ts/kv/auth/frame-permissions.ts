@@ -57,13 +57,14 @@ export function framePermissions(rules: FrameRules, frame: Uint8Array): readonly
     case FRAME.cancelWatch:
       return [];
     case FRAME.write:
-      // A `transact` with a value requires an administrator, because that can name the idempotency key of any user.
+      // Commands that anyone may send, such as `transact`, need no permission unless they have a value. They then
+      // require an administrator, because the value of a `transact` can name the idempotency key of any user.
       return decodeCommands(body)
         .filter((command) => KIND_SPECS[command.kind]?.access !== 'anyone' || command.value.length > 0)
         .map(commandPermission);
     case FRAME.read: {
       const { linearizable, hasRedisCommands } = decodeReadSummary(body);
-      // Such a request chooses its own ACL scope and cost budget.
+      // A read with Redis commands chooses its own ACL scope and cost budget.
       if (hasRedisCommands) return [ADMIN];
       const permissions = decodeReadKeys(body).map((key) => keyPermission('read', key));
       // Access control must know which reads a node serves locally, without the leader.
@@ -97,8 +98,8 @@ export function framePermissions(rules: FrameRules, frame: Uint8Array): readonly
 }
 
 /**
- * The state machine checks every access of a Redis request against the request's ACL scope, so that must be the user's.
- * Only an administrator may set the request's time, which ends up in stream IDs.
+ * The state machine checks every access of a Redis request against the ACL scope in the request, so the scope must be
+ * the user's own. Only an administrator may set the request's time, which ends up in stream IDs.
  */
 function redisPermission({ flags, key, value, operands }: DecodedCommand<typeof COMMAND.redis>): Permission {
   if ((flags & COMMAND_FLAG.aclScoped) === 0 || operands.timeUs !== undefined) return ADMIN;

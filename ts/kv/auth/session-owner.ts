@@ -15,8 +15,8 @@ const EMPTY = new Uint8Array(0);
 const REGISTER = [COMMAND.register];
 
 /**
- * Returns a write frame unchanged, unless it registers a session for a user. That one is encoded again with
- * the user as its owner, whichever owner the client has named.
+ * Returns a write frame unchanged, unless it registers a session for a user. A registration is encoded again with the
+ * user as the session's owner, whichever owner the client has named.
  *
  * @throws EraftError ERAFT_BAD_REQUEST
  */

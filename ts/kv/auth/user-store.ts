@@ -53,7 +53,10 @@ export class UserStore {
     return revisionOf(await this.#deps.client.request(encodeUsersScan(/* keysOnly */ true), FRAME.scanPage, copyBody));
   }
 
-  /** Returns false only if a linearizable read finds no user table and no idempotency key. */
+  /**
+   * Tells a backup whether the meta group has rows that must be included: the user table, or the users' idempotency
+   * keys. Returns false only if a linearizable read finds neither.
+   */
   async mayHaveMetaRows(): Promise<boolean> {
     const { client, cluster } = this.#deps;
     for (const row of META_ROWS) if (hasRow(await this.#scanLocal(/* keysOnly */ true, row))) return true;

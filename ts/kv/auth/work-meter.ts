@@ -1,8 +1,8 @@
-// Charges range deletions, appends and queries to a user's quota. Their work is known only from their results. Range
-// conditions are charged in advance, for one key more than they expect. One that fails across shards may scan that
-// many in each of its gaps (kv/txn/lock-plan.ts), which is not charged.
+// Charges range deletions, appends and queries to a user's quota. Their work is known only from their results. A range
+// condition is charged in advance, for one key more than it expects. If it spans shards and fails, it may scan that
+// number of keys in each of its gaps (kv/txn/lock-plan.ts), and the excess is not charged.
 //
-// Redis requests are charged to the user's fair share too. Each frame with such requests is charged an estimate until
+// Redis requests are charged to the user's fair share too. Each frame with Redis requests is charged an estimate until
 // its results arrive, which limits the frames that a user has in flight.
 import { toLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
