@@ -61,7 +61,8 @@ export async function openDataDir(options: DataDirOptions): Promise<OpenedDataDi
   throw error;
 }
 
-function validateDataDir(storage: Storage, { build, join, peerCount, address }: DataDirOptions): EraftError | null {
+function validateDataDir(storage: Storage, options: DataDirOptions): EraftError | null {
+  const { build } = options;
   const groups = storage.recoveredGroups(); // read only once, because this is slow with many groups
   const versionProblem = featureLevelProblem(groups, toBuildInfo(build));
   if (versionProblem !== undefined) return new EraftError('ERAFT_VERSION', versionProblem);
@@ -71,17 +72,36 @@ function validateDataDir(storage: Storage, { build, join, peerCount, address }: 
   const [metaGroup] = groups;
   const encodedConf = metaGroup?.confRecords.at(-1)?.conf ?? metaGroup?.conf;
   const conf = encodedConf === undefined ? null : decodeGroupConf(encodedConf);
-  const otherVoters = conf === null ? [] : confStateOf(conf).voters.filter((id) => id !== nodeId);
-  if (otherVoters.length > 0 && peerCount === 0 && address === '') {
-    const ownAddress = conf?.members.get(nodeId)?.address || 'host:port';
-    const reason = `it belongs to a cluster with nodes ${otherVoters.join(', ')}, which must be able to reach this node`;
-    return new EraftError(
-      'ERAFT_CONFIG',
-      `cannot open the data directory: ${reason}. Add --peer-listen ${ownAddress} (option: peerListen)`,
-    );
-  }
+  return checkPeerAddress(nodeId, conf, options) ?? checkRepairable(storage, groups, conf, options);
+}
+
+function otherVotersOf(conf: GroupConf, nodeId: NodeId): NodeId[] {
+  return confStateOf(conf).voters.filter((id) => id !== nodeId);
+}
+
+/** Returns an error if other voters must reach this node, but it has no peer address. */
+function checkPeerAddress(nodeId: NodeId, conf: GroupConf | null, options: DataDirOptions): EraftError | null {
+  if (conf === null || options.peerCount > 0 || options.address !== '') return null;
+  const otherVoters = otherVotersOf(conf, nodeId);
+  if (otherVoters.length === 0) return null;
+  const ownAddress = conf.members.get(nodeId)?.address || 'host:port';
+  const reason = `it belongs to a cluster with nodes ${otherVoters.join(', ')}, which must be able to reach this node`;
+  return new EraftError(
+    'ERAFT_CONFIG',
+    `cannot open the data directory: ${reason}. Add --peer-listen ${ownAddress} (option: peerListen)`,
+  );
+}
+
+/** Returns an error if the store or the log is damaged, and no peer could repair it. */
+function checkRepairable(
+  storage: Storage,
+  groups: readonly GroupRecovery[],
+  conf: GroupConf | null,
+  { join, peerCount }: DataDirOptions,
+): EraftError | null {
+  const { nodeId } = storage.identity;
   // Without a stored configuration, the options tell whether the node is alone.
-  const isOnlyVoter = conf === null ? join === undefined && peerCount === 0 : otherVoters.length === 0;
+  const isOnlyVoter = conf === null ? join === undefined && peerCount === 0 : otherVotersOf(conf, nodeId).length === 0;
   const { reason: storeDamage, missing } = storage.damage.record();
   if (missing.length > 0 && isOnlyVoter && (conf?.members.size ?? 1) === 1)
     return new EraftError('ERAFT_DATA_DAMAGED', storeDamage ?? 'the damaged store was not rebuilt. Restore a backup');
