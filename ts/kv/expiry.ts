@@ -3,6 +3,7 @@ import { EraftError } from '../base/errors.js';
 import type { ReplicaHandle } from '../multiraft/replica-handle.js';
 import { COMMAND, decodeBatchSummary, encodeSingleCommand } from '../proto/command-batch.js';
 import { encodeFrame, FRAME } from '../proto/frame.js';
+import { ExpiryPacer } from './expiry-pacer.js';
 import type { InternalClient } from './internal-client.js';
 import type { NodeDeps } from './node-deps.js';
 import { mayHaveDowntimePending } from './reads/local-reads.js';
@@ -16,15 +17,6 @@ const TIME_WRITE_INTERVAL_MS = 10_000;
 const PASS_DELAY_MS = 10;
 /** The delay after a pass that failed, for example because the disk is full. */
 const RETRY_DELAY_MS = 1_000;
-/**
- * The number of keys per batch of deletions doubles between these limits while batches are full. Other writes wait
- * while a batch is executed, so the upper limit is low.
- */
-const BATCH_KEYS_MIN = 128;
-const BATCH_KEYS_MAX = 512;
-/** While clients are active, a full batch is followed by a pause of this multiple of the time that it took. */
-const PAUSE_FACTOR = 3;
-const PAUSE_MS_MAX = 100;
 
 const NEVER = Number.POSITIVE_INFINITY;
 
@@ -48,15 +40,14 @@ interface KeyExpiryDeps extends NodeDeps<'tags' | 'stateMachine' | 'clock' | 'co
  * that amount subtracted.
  *
  * An expiry pass starts when a key is due. It first writes log time, which makes all due keys invisible at once. It
- * then finds those keys on a read thread and deletes them, one entry at a time. After a full batch, the next search
- * continues with other keys. After any other, it may start over, so it waits until the deletions are applied.
- *
- * The keys are already invisible, so a long pass yields to clients: it uses small batches, with pauses. It still
- * deletes as many keys as clients write meanwhile, so that expired keys cannot accumulate.
+ * then finds those keys on a read thread and deletes them, one batch at a time, paced by `ExpiryPacer`. After a full
+ * batch, the next search continues behind it. After a partial batch, the search may start over, so it waits until the
+ * deletions are applied.
  */
 export class KeyExpiry {
   readonly #deps: KeyExpiryDeps;
   readonly #replica: ReplicaHandle;
+  readonly #pacer: ExpiryPacer;
   /** The log time at which the next key expires. */
   #nextExpiryAt = NEVER;
   /** The log time for which the timer is set. */
@@ -74,17 +65,11 @@ export class KeyExpiry {
   #resumePassAtIndex = NEVER;
   /** No pass starts before this time, which is on the node's clock, not log time. */
   #pauseUntil = Number.NEGATIVE_INFINITY;
-  #batchKeys = BATCH_KEYS_MIN;
-  /** The time at which the search for the current batch began. */
-  #batchStartedAt = 0;
-  /** The counts of the node's requests and of this shard's commands after the previous batch. */
-  #lastCounts = { requests: 0, commands: 0 };
-  /** By how many commands the clients' writes are ahead of this pass's deletions. */
-  #commandsAhead = 0;
 
   constructor(deps: KeyExpiryDeps, replica: ReplicaHandle) {
     this.#deps = deps;
     this.#replica = replica;
+    this.#pacer = new ExpiryPacer(deps, replica);
   }
 
   /** Called in each turn in which the replica is active. Continues the current pass, or schedules the next. */
@@ -118,7 +103,7 @@ export class KeyExpiry {
       this.#deps.client.notify(logTimeFrame(this.#replica.groupId));
   }
 
-  /** Replaces the timer, which is now too late. */
+  /** Called when log time has jumped ahead. Replaces the timer, which would now fire too late. */
   onLogTimeSkipped(): void {
     if (this.#passCutoff !== null) return;
     this.stop();
@@ -162,9 +147,7 @@ export class KeyExpiry {
 
   #startPass(time: number): void {
     this.#passCutoff = time;
-    this.#batchKeys = BATCH_KEYS_MIN;
-    this.#commandsAhead = 0;
-    this.#lastCounts = this.#counts();
+    this.#pacer.onPassStarted();
     this.#writeLogTime();
   }
 
@@ -186,7 +169,7 @@ export class KeyExpiry {
   #writeDeletions(batch: Uint8Array): void {
     const frame = encodeFrame(FRAME.write, this.#replica.groupId, /* requestId */ 0, /* deadlineMs */ 0, batch);
     const keyCount = decodeBatchSummary(batch).headerCount;
-    if (keyCount < this.#batchKeys) {
+    if (keyCount < this.#pacer.batchKeys) {
       this.#writeAndApply(frame);
       return;
     }
@@ -198,23 +181,10 @@ export class KeyExpiry {
 
   #onFullBatchDeleted(keyCount: number): void {
     const { clock } = this.#deps;
-    const previous = this.#lastCounts;
-    const counts = this.#counts();
-    this.#lastCounts = counts;
-    // The counts include the batch itself.
-    const clientCommands = counts.commands - previous.commands - keyCount;
-    this.#commandsAhead = Math.max(0, this.#commandsAhead + clientCommands - keyCount);
-    const shouldYield = counts.requests - previous.requests > 1 && this.#commandsAhead === 0;
-    this.#batchKeys = shouldYield ? BATCH_KEYS_MIN : Math.min(2 * this.#batchKeys, BATCH_KEYS_MAX);
-    const pauseMs = Math.min(PAUSE_FACTOR * (clock.now() - this.#batchStartedAt), PAUSE_MS_MAX);
+    const pauseMs = this.#pacer.onFullBatchDeleted(keyCount);
     // `stop` cancels this timer. No other one is set during a pass.
-    if (shouldYield) this.#timer = clock.after(Math.ceil(pauseMs), () => this.#deleteNextBatch());
+    if (pauseMs !== undefined) this.#timer = clock.after(pauseMs, () => this.#deleteNextBatch());
     else this.#deleteNextBatch();
-  }
-
-  #counts(): { requests: number; commands: number } {
-    const { reads, scans, proposedBatches } = this.#deps.counters;
-    return { requests: reads + scans + proposedBatches, commands: this.#replica.lastRevision };
   }
 
   #deleteNextBatch(): void {
@@ -223,9 +193,9 @@ export class KeyExpiry {
       this.#endPass(PASS_DELAY_MS);
       return;
     }
-    const { stateMachine, tags, clock } = this.#deps;
+    const { stateMachine, tags } = this.#deps;
     const { groupId } = this.#replica;
-    this.#batchStartedAt = clock.now();
+    this.#pacer.onBatchStarted();
     // The response is a command batch that deletes expired keys, or is empty if none was found.
     const tag = tags.register((error, bytes, start, end) => {
       if (error !== undefined) this.#endPass(RETRY_DELAY_MS);
@@ -233,7 +203,7 @@ export class KeyExpiry {
       else if (end === start) this.#writeLogTime();
       else this.#writeDeletions(bytes.subarray(start, end));
     });
-    stateMachine.findExpired(groupId, tag, this.#batchKeys);
+    stateMachine.findExpired(groupId, tag, this.#pacer.batchKeys);
   }
 
   /** Returns whether no key is left that was due when the pass started, or this replica no longer leads. */
