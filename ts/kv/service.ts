@@ -380,7 +380,7 @@ export class KvService implements MultiRaftService {
     this.eventLog.close();
     this.#router.close(makeError);
     this.backups.close();
-    this.readRoutes.stop(makeError(/* inDoubt */ false));
+    this.readRoutes.stop();
     this.#crossShardSnapshots.close(makeError(/* inDoubt */ false));
     // Fail the requests that the shards hold before all others. Only a shard knows which of its writes were never
     // proposed, and so are not in doubt.

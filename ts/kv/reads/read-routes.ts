@@ -1,6 +1,5 @@
-// Tells other threads which keys they may read directly from this node's storage.
+// Tells other threads which keys they may read directly from this node's storage, and collects their read counts.
 import { toLatin1 } from '../../base/bytes.js';
-import type { EraftError } from '../../base/errors.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import type { Counters } from '../status/metrics.js';
@@ -27,10 +26,11 @@ export class ReadRoutePublisher {
   readonly #counters: Counters;
   readonly #readableGroups = new Map<number, 'leader' | 'other'>();
   readonly #subscribers = new Set<ReadRouteSubscriber>();
-  #stopReason: EraftError | undefined;
+  #isStopped = false;
   #hasChanged = true;
   #publishedGroupCount = 0;
-  #publishedError: EraftError | undefined;
+  /** Whether the node allowed local reads when the routes were last published. */
+  #wasNodeReadable = true;
 
   constructor(cluster: ClusterView, counters: Counters) {
     this.#cluster = cluster;
@@ -59,8 +59,8 @@ export class ReadRoutePublisher {
     this.sync();
   }
 
-  stop(reason: EraftError): void {
-    this.#stopReason = reason;
+  stop(): void {
+    this.#isStopped = true;
     this.sync();
   }
 
@@ -69,15 +69,15 @@ export class ReadRoutePublisher {
     if (this.#subscribers.size === 0) return;
     for (const subscriber of this.#subscribers) subscriber.addReadCounts(this.#counters);
     const { shardMap } = this.#cluster;
-    const error = this.#stopReason ?? checkLocalReadsAllowed(this.#cluster) ?? undefined;
+    const isNodeReadable = !this.#isStopped && checkLocalReadsAllowed(this.#cluster) === null;
     // A group's first key never changes, so the boundaries change only with the number of groups.
     const hasNewGroups = shardMap.groupCount !== this.#publishedGroupCount;
-    if (!this.#hasChanged && !hasNewGroups && error?.code === this.#publishedError?.code) return;
+    if (!this.#hasChanged && !hasNewGroups && isNodeReadable === this.#wasNodeReadable) return;
     this.#hasChanged = false;
     this.#publishedGroupCount = shardMap.groupCount;
-    this.#publishedError = error;
+    this.#wasNodeReadable = isNodeReadable;
     const { shards } = shardMap.map;
-    const roleIn = (group: number) => (error === undefined ? this.#readableGroups.get(group) : undefined);
+    const roleIn = (group: number) => (isNodeReadable ? this.#readableGroups.get(group) : undefined);
     const routes = {
       starts: shards.map(({ start }) => toLatin1(start)),
       groups: shards.map(({ group }) => roleIn(group) && group),
