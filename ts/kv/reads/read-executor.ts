@@ -20,14 +20,15 @@ import {
   READ_BYTES_PER_MS,
   TURN_BYTES,
 } from './plain-reads.js';
-import { type PendingScan, type QueuedPlainRead, ReadRound } from './read-round.js';
+import { BATCH_TAG_OFFSET, type PendingScan, type QueuedPlainRead, ReadRound } from './read-round.js';
 
 const OUTPUT_BUFFER_BYTES = 256 * KiB;
+/** An output buffer that has grown beyond this size is replaced after use, to free its memory. */
 const OUTPUT_RETAINED_BYTES_MAX = 8 * MiB;
 
 /**
  * The per-turn budget for unparked reads. They are usually large, and are served after the other reads. The budget is
- * separate, so that those cannot starve them.
+ * separate, so that the other reads cannot starve them.
  */
 const UNPARKED_TURN_BYTES = MiB;
 /** The maximum number of reads and scans in flight on the read threads. Each may produce a full-size frame. */
@@ -76,7 +77,7 @@ export class ReadExecutor {
    */
   readonly #bodiesForRetry = new Map<PendingRequest, Uint8Array>();
   readonly #largeResponseSinks = new WeakSet<ResponseSink>(); // sinks whose last response was large
-  #isRunSmallOnly = false; // whether the current run (see `#selectNextRun`) is limited to small responses
+  #isCallSmallOnly = false; // whether the current call (see `#selectNextCall`) is limited to small responses
   #readyRounds: ReadRound[] = [];
   #unparkedRounds: ReadRound[] = [];
   /** The misses that wait for the read threads, oldest first. They remain charged to the pool of pending reads. */
@@ -86,7 +87,7 @@ export class ReadExecutor {
   #lastAsyncUnparked: PendingRequest | undefined;
   /** True if the previous turn's budget did not suffice for its rounds. */
   #hasBacklog = false;
-  /** True once the current round has had a large plain read. The rest become requests, which have priorities. */
+  /** True once the current round has had a large plain read. Its other plain reads then become requests. */
   #hasLargePlainRead = false;
   #turnBytesLeft = TURN_BYTES;
   #unparkedTurnBytesLeft = UNPARKED_TURN_BYTES;
@@ -118,7 +119,7 @@ export class ReadExecutor {
     });
   }
 
-  /** Such a client's reads must be requests, so that they are served after those of others. */
+  /** True if the client's last response was large. Its reads must then be requests, so that they are served last. */
   expectsLargeResponse(requester: Requester): boolean {
     return this.#largeResponseSinks.has(sinkOf(requester));
   }
@@ -200,7 +201,7 @@ export class ReadExecutor {
       if (body !== undefined) this.#bodiesForRetry.delete(pending);
       const isLarge = end - start > SMALL_RESPONSE_BYTES;
       const fits = error !== undefined || canAccept(pending.sink, isLarge);
-      if (body === undefined || fits) this.respond(pending, round, FRAME.readReply, error, bytes, start, end);
+      if (body === undefined || fits) this.#respond(pending, round, FRAME.readReply, error, bytes, start, end);
       else {
         this.#onAsyncDone(pending);
         const tag = this.registerCompletion(pending, round);
@@ -227,7 +228,7 @@ export class ReadExecutor {
    * Sends the storage engine's result for a read or scan. The frame header is written in place, over already consumed
    * bytes before `start`.
    */
-  respond(
+  #respond(
     pending: PendingRequest,
     round: ReadRound,
     kind: number,
@@ -298,8 +299,8 @@ export class ReadExecutor {
     while (round.nextRead < round.reads.length) {
       const bytesLeft = isUnparked ? this.#unparkedTurnBytesLeft : this.#turnBytesLeft;
       if (bytesLeft <= 0 || (origin !== 'new' && !this.#hasAsyncCapacity(isUnparked))) return false;
-      const end = this.#selectNextRun(round, isUnparked);
-      if (end > round.nextOffset) this.#executeRun(round, end, origin);
+      const end = this.#selectNextCall(round, isUnparked);
+      if (end > round.nextOffset) this.#executeCall(round, end, origin);
     }
     for (const scan of round.scans) {
       const { sink } = scan.pending;
@@ -338,23 +339,23 @@ export class ReadExecutor {
   }
 
   /**
-   * Selects the next run: consecutive reads that go to the storage engine in one call. Skips leading reads that must be
-   * parked or are abandoned. Sets `#isRunSmallOnly`, and returns the offset in the round's buffer (`slab`) at which the
-   * run ends.
+   * Selects the consecutive reads that go to the storage engine in the next call. Skips leading reads that must be
+   * parked or are abandoned. Sets `#isCallSmallOnly`, and returns the offset in the round's buffer (`slab`) at which
+   * the selected reads end.
    */
-  #selectNextRun(round: ReadRound, isUnparked: boolean): number {
+  #selectNextCall(round: ReadRound, isUnparked: boolean): number {
     const { reads, slab } = round;
-    const runLengthMax = isUnparked ? 1 : CALL_READS_MAX; // an unparked read is likely to be large
+    const readsMax = isUnparked ? 1 : CALL_READS_MAX; // an unparked read is likely to be large
     let end = round.nextOffset;
-    for (let i = round.nextRead; i < reads.length && i - round.nextRead < runLengthMax; i += 1) {
+    for (let i = round.nextRead; i < reads.length && i - round.nextRead < readsMax; i += 1) {
       const pending = reads[i] as PendingRequest;
       const { sendCapacity = 'any' } = pending.sink;
       const length = u32At(slab.bytes, end);
       const expectsLarge = this.#largeResponseSinks.has(pending.sink);
       const mustSkip = pending.releaseIfAbandoned() || sendCapacity === 'none' || (expectsLarge && !isUnparked);
       const isSmallOnly = sendCapacity === 'small';
-      if (end > round.nextOffset && (mustSkip || isSmallOnly !== this.#isRunSmallOnly)) return end;
-      this.#isRunSmallOnly = isSmallOnly;
+      if (end > round.nextOffset && (mustSkip || isSmallOnly !== this.#isCallSmallOnly)) return end;
+      this.#isCallSmallOnly = isSmallOnly;
       // Parking also serves to lower a read's priority: one that is expected to be large then runs alone, after the
       // others. It need not wait for its sink to drain, so `isLarge` is false.
       if (mustSkip) this.#parkNextRead(round, /* isLarge */ false);
@@ -371,7 +372,7 @@ export class ReadExecutor {
     const { slab } = round;
     const pending = round.reads[round.nextRead] as PendingRequest;
     const length = u32At(slab.bytes, round.nextOffset);
-    const tag = u32At(slab.bytes, round.nextOffset + 4);
+    const tag = u32At(slab.bytes, round.nextOffset + BATCH_TAG_OFFSET);
     const start = round.nextOffset + BATCH_HEADER_BYTES;
     if (pending.releaseIfAbandoned()) this.#deps.tags.release(tag);
     else this.#park({ kind: 'point', round, pending, body: slab.bytes.slice(start, start + length), tag, isLarge });
@@ -383,16 +384,16 @@ export class ReadExecutor {
    * Executes the round's reads up to the offset `end`, and responds to them. Requests and results both start with a u32
    * length and a u32 tag. An empty result means that the read has missed the caches.
    */
-  #executeRun(round: ReadRound, end: number, origin: Origin): void {
+  #executeCall(round: ReadRound, end: number, origin: Origin): void {
     const { stateMachine, tags, clock } = this.#deps;
     const isUnparked = origin === 'unparked';
     const defersMisses = origin === 'new' && (this.#deferredReads.length > 0 || !this.#hasAsyncCapacity(isUnparked));
     const { groupId: group } = round.replica;
     const { bytes } = round.slab;
-    const buffer = this.#isRunSmallOnly ? this.#output.subarray(0, OUTPUT_START + SMALL_RESPONSE_BYTES) : this.#output;
+    const buffer = this.#isCallSmallOnly ? this.#output.subarray(0, OUTPUT_START + SMALL_RESPONSE_BYTES) : this.#output;
     const startedAt = clock.now();
     let result = stateMachine.read(group, bytes, round.nextOffset, end, buffer, OUTPUT_START, defersMisses);
-    while (result.kind === 'tooSmall' && !this.#isRunSmallOnly) {
+    while (result.kind === 'tooSmall' && !this.#isCallSmallOnly) {
       this.#output = new Uint8Array(Math.max(2 * this.#output.length, OUTPUT_START + result.bytesNeeded));
       result = stateMachine.read(group, bytes, round.nextOffset, end, this.#output, OUTPUT_START, defersMisses);
     }
@@ -413,15 +414,15 @@ export class ReadExecutor {
       else this.#largeResponseSinks.delete(pending.sink);
       if (length === 0 && defersMisses) {
         const body = bytes.slice(bodyOffset, bodyOffset + requestBytes);
-        const tag = u32At(output, offset + 4);
+        const tag = u32At(output, offset + BATCH_TAG_OFFSET);
         this.#deferredReads.push({ kind: 'point', round, pending, body, tag, isLarge: false });
         spent += requestBytes;
       } else if (length === 0) {
         this.#asyncReads.push(pending);
         if (isUnparked) this.#lastAsyncUnparked = pending;
-        if (this.#isRunSmallOnly) this.#bodiesForRetry.set(pending, bytes.slice(bodyOffset, bodyOffset + requestBytes));
+        if (this.#isCallSmallOnly) this.#bodiesForRetry.set(pending, bytes.slice(bodyOffset, bodyOffset + requestBytes));
       } else {
-        const complete = tags.release(u32At(output, offset + 4));
+        const complete = tags.release(u32At(output, offset + BATCH_TAG_OFFSET));
         complete?.(/* error */ undefined, output, start, start + length);
       }
       offset += paddedReadBytes(length);
@@ -449,7 +450,7 @@ export class ReadExecutor {
       const isSnapshotMissing = error?.code === 'ERAFT_SNAPSHOT_LOST';
       // `onSnapshotMissing` returns true if it has taken over the request.
       if (isSnapshotMissing && onSnapshotMissing?.() === true) return;
-      this.respond(pending, round, pending.isWatch ? FRAME.changes : FRAME.scanPage, error, bytes, start, end);
+      this.#respond(pending, round, pending.isWatch ? FRAME.changes : FRAME.scanPage, error, bytes, start, end);
     });
     // A watch reads a page of recent changes, which is scheduled like a scan.
     if (pending.isWatch) stateMachine.readChanges(round.replica.groupId, tag, body);

@@ -18,7 +18,7 @@ import { checkLocalReadsAllowed, currentLogTime } from './local-reads.js';
 import { ReadsAwaitingExpiry } from './overdue-reads.js';
 import type { ReadBarrier } from './plain-reads.js';
 import type { ReadExecutor } from './read-executor.js';
-import { type PendingScan, type QueuedPlainRead, ReadRound } from './read-round.js';
+import { NO_TERM, type PendingScan, type QueuedPlainRead, ReadRound } from './read-round.js';
 import { type RevisionWaits, readKeyCoverage, scanKeyCoverage } from './revision-waits.js';
 import { UnappliedWrites } from './unapplied-writes.js';
 
@@ -66,7 +66,7 @@ export class ReadQueue {
   readonly #overdue: ReadsAwaitingExpiry;
   readonly #awaitingReadIndex = new NumberMap<ReadRound>(); // keyed by read id
   #openRound: ReadRound | null = null; // the linearizable reads of this turn
-  #openStaleRound: ReadRound | null = null; // the stale reads of this turn, and those that a lease covers
+  #openLocalRound: ReadRound | null = null; // the stale reads of this turn, and those that a lease covers
   #confirmed: ReadRound[] = []; // waiting for apply, in index order
   #nextReadId = 1;
   /** The index of the last entry with a range deletion that this replica has proposed. */
@@ -82,7 +82,7 @@ export class ReadQueue {
 
   /** True if no read is queued or waiting. */
   get isIdle(): boolean {
-    const hasOpenRound = this.#openRound !== null || this.#openStaleRound !== null;
+    const hasOpenRound = this.#openRound !== null || this.#openLocalRound !== null;
     const isWaiting = this.awaitsApply || !this.#overdue.isEmpty || !this.#deps.revisionWaits.isEmpty;
     return !hasOpenRound && this.#awaitingReadIndex.size === 0 && !isWaiting;
   }
@@ -143,7 +143,7 @@ export class ReadQueue {
 
   get #rounds(): ReadRound[] {
     const unconfirmed = this.#awaitingReadIndex.entries().map(([, round]) => round);
-    return [...unconfirmed, ...this.#confirmed, this.#openRound, this.#openStaleRound].filter(
+    return [...unconfirmed, ...this.#confirmed, this.#openRound, this.#openLocalRound].filter(
       (round) => round !== null,
     );
   }
@@ -164,7 +164,7 @@ export class ReadQueue {
       counters.reads++;
       counters.readKeys += keyCount;
       counters.leaseReads += keyCount;
-      this.#addToRound(this.#staleRound(), body, pending);
+      this.#addToRound(this.#localRound(), body, pending);
     }
     this.#markActive();
     return true;
@@ -183,11 +183,11 @@ export class ReadQueue {
       const round = this.#linearizableRound();
       round.keyCount += keyCount;
       this.#addLinearizableRead(round, body, pending, this.#deps.expiry.dueCutoff);
-    } else if (this.#hasApplied(minRevision)) this.#addToRound(this.#staleRound(), body, pending);
+    } else if (this.#hasApplied(minRevision)) this.#addToRound(this.#localRound(), body, pending);
     else {
       const copy = copySlice(body, 0, body.length);
       // A split may move the keys to another shard while the read waits.
-      const resume = (): void => this.#addToRound(this.#staleRound(), copy, pending);
+      const resume = (): void => this.#addToRound(this.#localRound(), copy, pending);
       this.#deps.revisionWaits.add({ pending, minRevision, coversKeys: readKeyCoverage(copy), resume });
     }
     this.#markActive();
@@ -212,9 +212,9 @@ export class ReadQueue {
     this.#deps.counters.scans++;
     const scan = { pending, body: copySlice(body, 0, body.length), onSnapshotMissing };
     if (linearizable) this.#addLinearizableScan(scan);
-    else if (this.#hasApplied(minRevision)) this.#staleRound().scans.push(scan);
+    else if (this.#hasApplied(minRevision)) this.#localRound().scans.push(scan);
     else {
-      const resume = (): void => void this.#staleRound().scans.push(scan);
+      const resume = (): void => void this.#localRound().scans.push(scan);
       this.#deps.revisionWaits.add({ pending, minRevision, coversKeys: scanKeyCoverage(scan.body), resume });
     }
     this.#markActive();
@@ -287,9 +287,9 @@ export class ReadQueue {
     this.#confirm(round, index);
   }
 
-  /** Until now, `round.readIndex` is the commit index at the time of the ReadIndex request. */
+  /** Sets the round's read index. Before this call, `round.readIndex` is the commit index at its ReadIndex request. */
   #confirm(round: ReadRound, index: number): void {
-    invariant(round.term > 0, 'a linearizable round depends on the leadership in its term');
+    invariant(round.term !== NO_TERM, 'a linearizable round depends on the leadership in its term');
     invariant(
       round.readIndex <= index,
       'a read index includes all entries that were committed before its request: committed, read index',
@@ -330,7 +330,7 @@ export class ReadQueue {
     const replica = this.#replica;
     const { executor } = this.#deps;
     this.#deps.leasedReads.resumeReady();
-    this.#serveStale();
+    this.#serveLocalRound();
     if (!replica.damage.canApply) this.#stopWaitingForApply();
     // A round is invalid if the replica has stopped or lost its leadership. Pass it on at once, for the executor to
     // reject: a leader that stepped down because of a disk problem may never apply the round's index.
@@ -411,7 +411,8 @@ export class ReadQueue {
     const waiting = this.#newRound(round.term);
     waiting.readIndex = round.readIndex;
     waiting.isExamined = true;
-    // A barrier would have to wait for all entries. Its reads now come as requests, which may pass them.
+    // A read barrier names no keys, so it would have to wait for all entries. Failing it makes its listener thread send
+    // the reads as requests, whose keys can be compared.
     round.endBarriers(undefined);
     for (const scan of round.scans) waiting.scans.push(scan);
     let bytesLeft = COMPARED_READ_BYTES_MAX;
@@ -434,7 +435,7 @@ export class ReadQueue {
     this.#overdue.failAll(fail);
     this.#awaitingReadIndex.clear();
     this.#openRound = null;
-    this.#openStaleRound = null;
+    this.#openLocalRound = null;
     this.#confirmed = [];
   }
 
@@ -460,11 +461,11 @@ export class ReadQueue {
     round.addRead(body, this.#deps.executor.registerCompletion(pending, round), pending);
   }
 
-  #serveStale(): void {
+  #serveLocalRound(): void {
     this.#deps.revisionWaits.resumeReady();
-    const round = this.#openStaleRound;
+    const round = this.#openLocalRound;
     if (round === null || this.#deps.expiry.isDowntimePending) return;
-    this.#openStaleRound = null;
+    this.#openLocalRound = null;
     this.#deps.executor.add(round);
   }
 
@@ -473,14 +474,13 @@ export class ReadQueue {
     return this.#openRound;
   }
 
-  #staleRound(): ReadRound {
-    this.#openStaleRound ??= this.#newRound();
-    return this.#openStaleRound;
+  #localRound(): ReadRound {
+    this.#openLocalRound ??= this.#newRound();
+    return this.#openLocalRound;
   }
 
-  #newRound(term = 0): ReadRound {
-    // Term zero means that the round does not depend on leadership. `requestReadIndex` sets a linearizable round's
-    // term.
+  /** A linearizable round gets its term only later, in `requestReadIndex`. */
+  #newRound(term = NO_TERM): ReadRound {
     return new ReadRound(this.#replica, this.#deps.bufferPool, term);
   }
 

@@ -7,6 +7,11 @@ import { BATCH_HEADER_BYTES } from '../../storage/index.js';
 import type { PendingRequest } from '../pending-request.js';
 import { type PlainRead, paddedReadBytes } from './plain-reads.js';
 
+/** The position of the tag in the header of a read or its result; see `ReadRound.slab`. */
+export const BATCH_TAG_OFFSET = 4;
+/** The `term` of a round that does not depend on leadership. */
+export const NO_TERM = 0;
+
 /** A request for a page of keys, or a watch's request for a page of recent changes. `body` is the encoded request. */
 export interface PendingScan {
   readonly pending: PendingRequest;
@@ -23,13 +28,13 @@ export interface PendingScan {
 /** A plain read on the node's own thread, with what it needs to be charged to a pool, and to become a request. */
 export interface QueuedPlainRead extends PlainRead, Holder {
   readonly group: number;
-  /** The same as in `PendingRequest`. */
+  /** See `PendingRequest` for this field and the next. */
   readonly deadline: number;
   readonly mustNotForward: boolean;
 }
 
 /**
- * The reads of one group that share a ReadIndex request, in arrival order. A round with `term` zero instead holds stale
+ * The reads of one group that share a ReadIndex request, in arrival order. A round with `NO_TERM` instead holds stale
  * reads and reads under a lease, which are served from local state on any replica.
  */
 export class ReadRound {
@@ -48,7 +53,7 @@ export class ReadRound {
   dueCutoff: number | undefined;
   /** Each is called once: with the read index when it is applied, or with undefined if the round fails. */
   readonly barriers: ((index: number | undefined) => void)[] = [];
-  /** The Raft term in which this replica must still be the leader, or zero for stale reads. */
+  /** The Raft term in which this replica must still be the leader, or `NO_TERM`. */
   term: number;
   /** The log index that must be applied before the reads run. */
   readIndex = 0;
@@ -71,7 +76,7 @@ export class ReadRound {
   get isInvalid(): boolean {
     const { role, term, isStopped, damage } = this.replica;
     return (
-      isStopped || damage.state.kind === 'missing' || (this.term !== 0 && (role !== 'leader' || term !== this.term))
+      isStopped || damage.state.kind === 'missing' || (this.term !== NO_TERM && (role !== 'leader' || term !== this.term))
     );
   }
 
@@ -87,7 +92,7 @@ export class ReadRound {
     const offset = this.slab.allocate(paddedReadBytes(body.length));
     const { bytes } = this.slab;
     putU32(bytes, offset, body.length);
-    putU32(bytes, offset + 4, tag);
+    putU32(bytes, offset + BATCH_TAG_OFFSET, tag);
     bytes.set(body, offset + BATCH_HEADER_BYTES);
     this.reads.push(pending);
   }
@@ -99,7 +104,7 @@ export class ReadRound {
     for (const pending of this.reads.slice(this.nextRead)) {
       const length = u32At(bytes, offset);
       const start = offset + BATCH_HEADER_BYTES;
-      callback(pending, u32At(bytes, offset + 4), bytes.subarray(start, start + length));
+      callback(pending, u32At(bytes, offset + BATCH_TAG_OFFSET), bytes.subarray(start, start + length));
       offset += paddedReadBytes(length);
     }
   }

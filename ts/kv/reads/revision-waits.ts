@@ -13,8 +13,10 @@ import type { InternalClient } from '../internal-client.js';
 import type { PendingRequest } from '../pending-request.js';
 import { LINEARIZABLE_PROBE, revisionProbeFrame } from '../revision-probe.js';
 
-/** A `minRevision` that even a replica without state has reached; see `RevisionWaits.appliedRevision`. */
-export const NEVER_WAIT = -1;
+/** The applied revision of a replica that has no state yet. Even a read with a `minRevision` of 0 then waits. */
+const NO_STATE_REVISION = -1;
+/** A `minRevision` that every replica has reached. */
+export const NEVER_WAIT = NO_STATE_REVISION;
 
 /** Returns whether a shard with this key range contains all keys of a request. After a split it may no longer do so. */
 type CoversKeys = (range: GroupRange) => boolean;
@@ -91,13 +93,10 @@ export class RevisionWaits {
     return this.#lowestAwaited;
   }
 
-  /**
-   * The latest revision that can be read locally. It is -1 if the replica has no state yet, and so cannot serve any
-   * read.
-   */
+  /** The latest revision that can be read locally. */
   get appliedRevision(): number {
     const { groupId, appliedIndex } = this.#replica;
-    return appliedIndex === 0 ? -1 : this.#deps.stateMachine.revision(groupId);
+    return appliedIndex === 0 ? NO_STATE_REVISION : this.#deps.stateMachine.revision(groupId);
   }
 
   add(wait: RevisionWait): void {
