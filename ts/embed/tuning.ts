@@ -1,5 +1,5 @@
-// The options of `eraft serve` and of an embedded node that become limits of the storage, the node and the server, and
-// `tuning`, which sets all other such limits.
+// Resolves the limits of the storage, the node and the server. A few are documented options of `eraft serve` and of an
+// embedded node. All others can be set only through the option `tuning`.
 import { assertKnownOptions, assertSetting, type Overrides } from '../base/known-options.js';
 import { KiB, MiB } from '../base/limits.js';
 import { MEMORY_BYTES_MIN } from '../base/memory-budget.js';
@@ -51,7 +51,7 @@ export function resolveLimits(
   assertSetting(typeof tuning === 'object' && tuning !== null, 'tuning must be an object of names and numbers');
   assertKnownOptions(apiName, tuning, 'tuning', { '': LIMIT_OPTIONS, tuning: TUNING_NAMES });
   const limits = { ...tuning, ...Object.fromEntries(LIMIT_OPTIONS.map((name) => [name, options[name]])) };
-  // Whether a value is valid does not depend on the budget.
+  // These calls only validate. Validity does not depend on the memory budget, so any budget will do.
   for (const resolve of [resolveStorageTuning, resolveNodeLimits, resolveServerLimits])
     resolve(MEMORY_BYTES_MIN, limits);
   const { segmentBytes = segmentBytesFor(maxLogBytes) } = tuning;
@@ -66,7 +66,7 @@ export function resolveLimits(
   return { ...limits, segmentBytes };
 }
 
-/** Returns an eighth of the log in whole 4 KiB blocks, but from the minimum to the default size of a segment. */
+/** Returns an eighth of `maxLogBytes` in whole 4 KiB blocks, clamped between the minimum and the default size. */
 function segmentBytesFor(maxLogBytes: number): number {
   const eighth = Math.floor(maxLogBytes / 8 / (4 * KiB)) * 4 * KiB;
   return Math.min(Math.max(eighth, SEGMENT_BYTES_MIN), STORAGE_DEFAULTS.segmentBytes);

@@ -1,5 +1,5 @@
 // The extension points of the key-value service. The service imports no feature: kv-node.ts passes them to it.
-// Backups use `frameRules` and `createBackups`, and Redis uses the other three.
+// Backups use `frameRules` and `createBackups`, and Redis uses the other members of `KvFeatures`.
 import type { ReplicaHandle } from '../multiraft/replica-handle.js';
 import type { SnapshotStreams } from '../multiraft/snapshot/streams.js';
 import type { DecodedCommand } from '../proto/command-batch.js';

@@ -2,6 +2,7 @@
 //
 // A client's deletions and lock renewals share batches and a session with its other writes, so rejecting a whole batch
 // would block them. Instead, the leader removes the values of each command that adds data, and marks it as refused.
+// A command whose growth shows only when it runs is marked `noGrowth`, and is rolled back if it adds data.
 //
 // SAFETY: a client that retries a batch may put two copies into the log, of which only one is refused.
 // Claim:   each write takes effect at most once, and its client learns the true outcome.
@@ -27,6 +28,7 @@ import { nodeOf } from '../proto/replica-ids.js';
 import { isSystemRequest } from '../proto/system-frames.js';
 import type { KvFeatures } from './features.js';
 
+/** The value of a `lock` command starts with the id of its request, which has this size. */
 const LOCK_REQUEST_ID_BYTES = 16;
 
 /**
@@ -81,6 +83,7 @@ export class GrowthLimiter {
       KIND_SPECS[kind]?.addsDataToKey === true && !(hasRoom && this.#hasRoomAt(key));
     const commands = decodeCommands(body);
     let marks = 0;
+    // A command and its sub-commands (`parts`) are accepted or refused together. Only the command carries the mark.
     for (let start = 0, end = 0; start < commands.length; start = end) {
       const first = commands[start] as DecodedCommand;
       end = start + 1 + first.parts;
@@ -98,7 +101,7 @@ export class GrowthLimiter {
     return { body: restricted, hasRefusal: (marks & COMMAND_FLAG.refused) !== 0 };
   }
 
-  /** A participant cannot refuse the writes of a committed transaction, so the coordinator checks for it. */
+  /** A participant cannot refuse the writes of a committed transaction, so the coordinator checks its room first. */
   #hasRoomAt(key: Uint8Array): boolean {
     const { nodeReports, shardMap } = this.#cluster;
     return this.#doNodesHaveSpace(

@@ -66,8 +66,8 @@ export class LocalShards {
   }
 
   /**
-   * Takes a plain read or a plain write, and returns whether it did. The first two steps of `write`, and all routing in
-   * `read`, have nothing to do for those.
+   * Takes the frame as a plain read or a plain write, and returns whether it did. This is a shortcut past `read` and
+   * `write`, for a shard that this node leads. Otherwise the caller must create a `PendingRequest`.
    */
   tryPlainRequest(
     frame: Uint8Array,
@@ -116,7 +116,10 @@ export class LocalShards {
       shard.reads.addRead(body, summary, pending);
   }
 
-  /** Resolves with undefined if the reads must be sent as requests, because this node cannot confirm them. */
+  /**
+   * Runs a ReadIndex round for a listener that then reads by itself. Resolves with undefined if this node cannot
+   * confirm the reads, which must then be sent as requests.
+   */
   readBarrier(group: number): Promise<ReadBarrier | undefined> {
     const shard = this.#deps.shards.get(group);
     return new Promise((resolve) => {
@@ -251,7 +254,8 @@ export class LocalShards {
    * reads of the meta group always stay on this node: backups and access control use them to examine the local replica.
    */
   #isUsable(replica: ReplicaHandle, frame: Uint8Array): boolean {
-    if (replica.damage.state.kind === 'conflict') return false; // it knows no leader
+    // A replica whose committed entries conflict with those of its group follows no leader.
+    if (replica.damage.state.kind === 'conflict') return false;
     const isCutOff = this.#deps.dispatcher.isCutOffFromLeader(replica);
     return replica.groupId === META_GROUP ? !isCutOff || isStaleRead(frame) : !isCutOff && replica.appliedIndex > 0;
   }

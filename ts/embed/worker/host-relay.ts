@@ -13,7 +13,7 @@ import type { ApplicationMethods, HostMethods, WorkerData } from './protocol.js'
 export class HostRelay {
   readonly #data: WorkerData;
   readonly #link: ThreadLink<ApplicationMethods>;
-  /** The application's thread sends nothing else before `open` has returned. */
+  /** Set by `#open`. The application's thread sends no other call or frame before `open` has returned. */
   #host!: LocalHost;
   #sentState: NodeState | undefined;
   #server: ServerHandle | undefined;

@@ -31,7 +31,7 @@ export interface ApplicationMethods extends TraceMethods {
   onState(state: NodeState): void;
   onEvent(name: keyof NodeHandleEvents, args: readonly unknown[]): void;
   onFailed(error: EraftError): void;
-  /** The worker owns the data directory. */
+  /** Called when the worker has become the owner of the data directory. `token` is for `attachStorage`. */
   onStorage(token: number): void;
   onRoutes(routes: ReadRoutes, version: number): void;
 }

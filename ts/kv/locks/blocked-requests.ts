@@ -168,8 +168,9 @@ export class BlockedRequests implements ResponseInterceptor {
   }
 
   /**
-   * Returns true for a read, and for a range write that delays no other write of its session. A range write that does
-   * is rejected once, and the client then resends it alone, in a detached pipeline.
+   * Returns true for a request that cannot be retried as a transaction: a read, or a range write. A range write keeps
+   * its place only if no other write of its session waits behind it. Otherwise it is rejected once, and the client
+   * resends it apart from its other writes.
    */
   #needsItsPlace({ lockRequest, session }: BlockedRequest): boolean {
     const { kind, keys, ranges } = lockRequest;

@@ -100,8 +100,9 @@ export class LockRequest {
 }
 
 export class LockQueue {
-  /** The locks of transactions. `#shared` holds the ordinary reads and writes. */
+  /** The locks of transactions. */
   readonly #exclusive = new Set<LockRequest>();
+  /** The ordinary reads and writes. */
   readonly #shared = new Set<LockRequest>();
   /**
    * Granted requests whose callbacks have not run yet. They are called in a loop instead of recursively, because a
@@ -137,6 +138,7 @@ export class LockQueue {
     for (const other of request.kind === 'lock' ? [...this.#exclusive, ...this.#shared] : this.#exclusive) {
       if (other.isReleasing && request.kind !== 'read') continue;
       if (other.priority === request.priority || !other.overlaps(request)) continue;
+      // The request waits for an older one, overtakes a younger one that still waits, and wounds a younger granted one.
       if (other.priority < request.priority) request.waitFor(other);
       else if (other.blockers.size > 0) other.waitFor(request);
       else {

@@ -67,7 +67,7 @@ export class EntryLookup {
   readonly #shards: LocalShardView;
   readonly #keys = new ReadKeyBuffer();
   #input: Buffer | undefined;
-  /** Views of the start of `#input`, by length in units of 8 bytes. */
+  /** Views of the start of `#input`, by padded length in units of 8 bytes. They are reused to avoid allocation. */
   readonly #inputViews: Uint8Array[] = [];
   #output = new Uint8Array(4 * KiB);
   #resultBytesLeft = 0;
@@ -98,7 +98,7 @@ export class EntryLookup {
     }
   }
 
-  /** One key needs no RocksDB snapshot, which is half the cost of a read. This misses for a collection. */
+  /** Reads a single key without a RocksDB snapshot, which halves the cost. Misses if the key is a collection. */
   #readOne(key: Bytes, isLinearizable: boolean): CachedEntries {
     const group = this.#shards.groupOf(key);
     const freshness = group === undefined ? undefined : this.#shards.freshness(group, isLinearizable);

@@ -1,4 +1,5 @@
-// Backpressure for reads. A read is parked (set aside before it executes) while its sink has too much unsent data.
+// Backpressure for reads. A read is parked (set aside before it executes) while its sink has too much unsent data. The
+// sink is the connection, or group of connections, that receives the response.
 import type { PendingRequest } from '../pending-request.js';
 import type { ResponseSink } from '../requester.js';
 import type { PendingScan, ReadRound } from './read-round.js';

@@ -12,8 +12,10 @@ import { setLogTime } from '../../proto/response-log-time.js';
 import { BATCH_HEADER_BYTES } from '../../storage/index.js';
 import { type Requester, sinkOf } from '../requester.js';
 
+// Part of the format of `BatchReader.readBatches`, for listeners, which do not import the storage module.
 export { BATCH_HEADER_BYTES };
 
+/** A larger request frame is not a plain read. */
 const FRAME_BYTES_MAX = 64 * KiB;
 /** The maximum number of reads in one call to the storage engine. */
 export const CALL_READS_MAX = 256;

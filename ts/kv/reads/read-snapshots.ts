@@ -44,8 +44,8 @@ export class ReadSnapshotTracker {
    *   client can thus take at most half of the slots that the others leave.
    */
   trackScan(pending: PendingRequest, snapshot: ScanSnapshot, isRedisReply: boolean): void {
-    // A forwarding peer has already applied the limit to its clients. Its Redis listener counts as a client here too,
-    // because the streamed replies of a few nodes would otherwise take all slots.
+    // A forwarding peer has already applied the limit to its clients. The scans by which its Redis listener streams a
+    // large reply are limited here too, because the replies of a few nodes would otherwise take all slots.
     const isLimited = isRedisReply || !(pending.requester instanceof PeerRequester);
     if (snapshot.type === 'open' && !this.#opening.has(pending) && isLimited) {
       const heldByClient = this.#countHeldBy(pending.requester);

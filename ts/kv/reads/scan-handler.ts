@@ -116,7 +116,7 @@ export class ScanHandler {
   }
 }
 
-/** After a crash, the store is older than the log, and may even be empty. */
+/** Returns true while a restarted replica reapplies its log. After a crash its store is old, and may even be empty. */
 function isReplaying({ replica }: LocalShard): boolean {
   return replica.leader === 0 && replica.appliedIndex < replica.applyTarget && !replica.isDiskUnhealthy;
 }
