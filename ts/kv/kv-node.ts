@@ -45,13 +45,14 @@ export interface KvNodeOptions extends CoreNodeOptions {
   readonly environment?: Partial<Environment & { openBackupTarget(location: string): BackupTarget }> | undefined;
 }
 
+/** How often a pending `ready` call checks for an identity mismatch. */
 const IDENTITY_CHECK_MS = 250;
 
 /**
- * The longest shutdown, in election timeouts: one for a leadership transfer to finish or abort, and one for the new
- * leader to respond to the requests that were queued meanwhile.
+ * The longest wait of `transferLeadership`, in election timeouts: one for the transfers to finish or abort, and one for
+ * the new leaders to respond to the requests that were queued meanwhile.
  */
-const ELECTION_TIMEOUTS_MAX = 2;
+const TRANSFER_ELECTION_TIMEOUTS = 2;
 
 /**
  * A key-value node. Owns the storage engine, the peer network, the Raft groups (`MultiRaft`) and the request handling
@@ -317,7 +318,7 @@ export class KvNode {
     const leading = this.#multiRaft.replicas.filter((replica) => replica.role === 'leader');
     const transferring = cluster.failure === null ? leading.filter((replica) => replica.transferLeadership()) : [];
     if (transferring.length === 0) return Promise.resolve(false);
-    const deadline = this.#clock.now() + ELECTION_TIMEOUTS_MAX * cluster.electionTimeoutMs;
+    const deadline = this.#clock.now() + TRANSFER_ELECTION_TIMEOUTS * cluster.electionTimeoutMs;
     // `transferee` is 0 once a transfer has ended, and `leader` is 0 while the new leader is unknown.
     const isBusy = (): boolean => {
       if (transferring.some(({ transferee }) => transferee !== 0)) return true;

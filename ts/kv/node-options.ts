@@ -46,7 +46,11 @@ import type { UserOptions } from './auth/user-handler.js';
 import { computeBootstrapId } from './bootstrap-id.js';
 import type { DataDirOptions, JoinResult } from './data-dir.js';
 
-const INFLIGHT_BATCHES_MAX = 256;
+const DEFAULT_INFLIGHT_BATCHES_MAX = 256;
+/** A node asks the leader to confirm its user table every two seconds, and an election may delay the response. */
+const USERS_MAX_AGE_MS_MIN = 5_000;
+/** The largest entry and the largest response must not fill a peer's queue, which would then drop heartbeats. */
+const PEER_QUEUE_BYTES_MIN = 3 * LIMITS.entryBytesMax;
 
 /**
  * The node's external dependencies, including `build`, which is its eraft version and supported feature levels. Tests
@@ -179,7 +183,8 @@ export function dataDirOptionsOf(
   const storageOptions = {
     ...settings.storage,
     dir: options.dir,
-    // Incarnations let peers detect a rolled-back directory, and let a restore detect a backup that a copy has made.
+    // Incarnations let peers detect a rolled-back directory, and let a restore recognize a backup that was written
+    // by a copy of the directory.
     trackIncarnations: true,
     repair: address !== '', // accept a corrupt log, because peers can resend the lost entries
     onProgress: () => void events.emit('progress'),
@@ -236,32 +241,23 @@ function resolveMemoryBytes({ memoryBytes, environment, logger }: CoreNodeOption
 /** Validates the options and fills in their defaults. @throws EraftError ERAFT_CONFIG */
 export function resolveSettings(options: CoreNodeOptions, tls?: TlsContext): NodeSettings {
   const peers = new Map(Object.entries(options.peers ?? {}).map(([id, address]) => [Number(id), address]));
-  const hasNoPeers = peers.size === 0;
-  // Zero means no id. That is valid only for a joining node, which receives its id from the cluster.
-  const id = options.join === undefined ? (options.id ?? (hasNoPeers ? 1 : 0)) : 0;
-  if (options.join === undefined) validateNodeIds(id, peers);
+  const id = resolveNodeId(options, peers);
   const memoryBytes = resolveMemoryBytes(options);
   const limits = resolveNodeLimits(memoryBytes, options.limits);
-  const {
-    electionTimeoutMs = DEFAULT_RAFT_TIMEOUTS.electionTimeoutMs,
-    heartbeatIntervalMs = DEFAULT_RAFT_TIMEOUTS.heartbeatIntervalMs,
-  } = options;
-  const times = { electionTimeoutMs, heartbeatIntervalMs };
-  validateRaftTimeouts(times);
+  const times = resolveRaftTimeouts(options);
   validateReadLeaseOption(options.readLeaseMs);
   const keepAlive = options.keepAlive ?? true;
   const clock = options.environment?.clock ?? systemClock({ keepAlive });
   const random = options.environment?.random ?? Math.random;
   const logger = options.logger ?? SILENT_LOGGER;
   const listen = resolvePeerListen(options, id, peers);
-  // The largest entry and the largest response must not fill the queue, which would then drop heartbeats.
-  const queueBytesMax = Math.max(limits.peerQueueBytesMax, 3 * LIMITS.entryBytesMax);
+  const queueBytesMax = Math.max(limits.peerQueueBytesMax, PEER_QUEUE_BYTES_MIN);
   const network = (nodeId: NodeId): Network =>
     options.environment?.network?.(nodeId) ??
     createNetwork({ id: nodeId, listen, peers, clock, random, logger, keepAlive, tls, queueBytesMax });
   const bootstrapId = computeBootstrapId(
     options.clusterName ?? 'eraft',
-    hasNoPeers ? [id] : [...peers.keys()],
+    peers.size === 0 ? [id] : [...peers.keys()],
     options.kind,
   );
   const build = options.environment?.build ?? BUILD;
@@ -289,8 +285,18 @@ export function resolveSettings(options: CoreNodeOptions, tls?: TlsContext): Nod
     recordsEvents: options.recordsEvents ?? options.kind !== 'stateMachine',
     logger,
     storage: resolveStorageTuning(memoryBytes, options.storage),
-    inflightBatchesMax: options.inflightBatchesMax ?? INFLIGHT_BATCHES_MAX,
+    inflightBatchesMax: options.inflightBatchesMax ?? DEFAULT_INFLIGHT_BATCHES_MAX,
   };
+}
+
+function resolveRaftTimeouts(options: CoreNodeOptions): RaftTimeouts {
+  const {
+    electionTimeoutMs = DEFAULT_RAFT_TIMEOUTS.electionTimeoutMs,
+    heartbeatIntervalMs = DEFAULT_RAFT_TIMEOUTS.heartbeatIntervalMs,
+  } = options;
+  const times = { electionTimeoutMs, heartbeatIntervalMs };
+  validateRaftTimeouts(times);
+  return times;
 }
 
 /** Returns the node's peer address, after validating it and those of its peers. */
@@ -324,11 +330,10 @@ function createNetwork(options: TcpNetworkOptions): Network {
  */
 function resolveUserOptions(options: CoreNodeOptions): UserOptions {
   const { auth = false, rootToken, usersMaxAgeMs: maxAgeMs, access } = options;
-  // A node asks for a confirmation every two seconds, and an election may delay it.
-  if (maxAgeMs !== undefined && !(Number.isSafeInteger(maxAgeMs) && maxAgeMs >= 5_000))
+  if (maxAgeMs !== undefined && !(Number.isSafeInteger(maxAgeMs) && maxAgeMs >= USERS_MAX_AGE_MS_MIN))
     throw new EraftError(
       'ERAFT_CONFIG',
-      `usersMaxAgeMs must be an integer of at least 5000, not ${describeValue(maxAgeMs)}`,
+      `usersMaxAgeMs must be an integer of at least ${USERS_MAX_AGE_MS_MIN}, not ${describeValue(maxAgeMs)}`,
     );
   if (typeof auth !== 'boolean') throw new TypeError('auth must be true or false');
   if (rootToken !== undefined) validateToken(rootToken, 'rootToken', ROOT_TOKEN_LENGTH_MIN);
@@ -340,7 +345,11 @@ function resolveUserOptions(options: CoreNodeOptions): UserOptions {
   return { auth, rootToken, maxAgeMs, policy: access };
 }
 
-function validateNodeIds(id: NodeId, peers: ReadonlyMap<NodeId, string>): void {
+/** Returns the node's id, after validating it and those of its peers. Zero for a joining node, which has none yet. */
+function resolveNodeId(options: CoreNodeOptions, peers: ReadonlyMap<NodeId, string>): NodeId {
+  if (options.join !== undefined) return 0;
+  // Only a standalone store has a default id. Zero is rejected below.
+  const id = options.id ?? (peers.size === 0 ? 1 : 0);
   for (const peer of [id, ...peers.keys()]) {
     if (!(Number.isSafeInteger(peer) && peer >= 1 && peer <= UINT32_MAX)) {
       throw new EraftError('ERAFT_CONFIG', `a node id must be an integer from 1 to ${UINT32_MAX}, but is ${peer}`);
@@ -352,4 +361,5 @@ function validateNodeIds(id: NodeId, peers: ReadonlyMap<NodeId, string>): void {
       `node ${id} is not in the list of peers (${[...peers.keys()].join(', ')}). Correct the id or peers option`,
     );
   }
+  return id;
 }
