@@ -25,8 +25,9 @@ import {
 } from './plan.js';
 
 /**
- * `groups` are those being probed, and `locks` those to resolve. The "coordinators" in the names of phases are the
- * groups that coordinate the transactions of such locks. A late one was not found by the first probes.
+ * `groups` are the groups being probed, and `locks` the transaction locks to resolve. In the names of phases,
+ * "coordinators" are the shards that coordinate the locks' transactions, not the node that coordinates the snapshot. A
+ * coordinator is *late* if its lock was found only by the pin step, after the first probes.
  */
 export type ActiveState = Readonly<
   | { phase: 'probing'; scope: SnapshotScope; groups: readonly number[] }

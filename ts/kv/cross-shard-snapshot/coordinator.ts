@@ -36,6 +36,8 @@ const RETRY_BACKOFF = { initialMs: 10, maxMs: 500 };
 const COOLDOWN_FACTOR = 2;
 /** The longest cooldown equals the longest time for which one snapshot can pause writes. */
 const COOLDOWN_MS_MAX = BARRIER_TIMEOUT_MS;
+/** Short enough that a snapshot survives the loss of several renewals. */
+const RENEW_INTERVAL_MS = PIN_TIMEOUT_MS / 10;
 /** The smallest snapshot id. In a scan request, 0 means "no snapshot" and 1 means "open a new one". */
 const ID_MIN = 2;
 
@@ -134,7 +136,7 @@ export class SnapshotCoordinator {
    */
   tick(now: number): void {
     for (const [id, snapshot] of this.#openSnapshots) {
-      if (now - snapshot.renewedAt < PIN_TIMEOUT_MS / 10) continue;
+      if (now - snapshot.renewedAt < RENEW_INTERVAL_MS) continue;
       snapshot.renewedAt = now;
       this.#broadcast(snapshot.nodeByGroup.values(), { type: 'renew', id });
     }
@@ -238,7 +240,7 @@ export class SnapshotCoordinator {
     return Promise.all(groups.map(probe)).finally(() => pending.clear());
   }
 
-  /** Copies the lock's write set from its coordinator's read snapshot to its shard's, one chunk at a time. */
+  /** Copies the lock's write set in chunks, from the shard that coordinates its transaction to the locked shard. */
   async #resolveLock(id: number, lock: ShardLock, from: number, to: number): Promise<void> {
     for (let chunkIndex = 0, hasMore = true; hasMore; chunkIndex++) {
       const { chunk = '' } = await this.#runStep(from, { type: 'fetch', id, lock, chunkIndex });

@@ -30,6 +30,7 @@ import type { SnapshotScope } from './plan.js';
  * read, because the client may have given up.
  */
 const SHORT_IDLE_TIMEOUT_MS = 10_000;
+/** Many clients can share one snapshot, so `readSnapshotsMax` does not bound the number of references. */
 const CLIENT_REFS_MAX = 4_096;
 
 /** One client's reference to a cross-shard snapshot. */
@@ -106,7 +107,8 @@ export class CrossShardSnapshotHandler {
       const isWanted = (): boolean => !pending.releaseIfAbandoned();
       const { id, shards } = await this.#deps.coordinator.acquire(scope, isWanted, onWaitingFor);
       ref.snapshot = { id, expiresAt: this.#deps.clock.now() + SHORT_IDLE_TIMEOUT_MS };
-      // Snapshots that are being created count as one, because they may be shared. Now it is known whether this one is.
+      // The first check counted all snapshots that were being created as one, because they might be shared. Check
+      // again, now that this snapshot has its id.
       const others = [...this.#clientRefs].filter(({ snapshot }) => snapshot !== undefined && snapshot.id !== id);
       this.#assertCapacity(ref, others);
       return { id, shards };

@@ -62,6 +62,7 @@ export function transition(state: ParticipantState, event: ParticipantEvent): Pa
       if (state.phase === 'paused') return [{ phase: 'dropped' }, { type: 'resume' }, { type: 'unpin' }];
       return state.phase === 'pinned' ? [{ phase: 'dropped' }, { type: 'unpin' }] : [state];
   }
+  // Each `break` above means that the event does not fit the phase, usually because the barrier has timed out.
   return [state, { type: 'reject', reason: 'the cross-shard snapshot timed out before all shards were ready' }];
 }
 

@@ -121,15 +121,15 @@ export class SnapshotParticipant {
   /**
    * Runs one step of the snapshot protocol.
    *
-   * @param coordinator - The node that sent the step.
+   * @param sender - The node that coordinates the snapshot.
    * @throws EraftError (rejects) if the step fails, for example because a shard has split or changed its leader.
    */
-  async runStep(step: SnapshotStep, coordinator: number): Promise<StepReply> {
+  async runStep(step: SnapshotStep, sender: number): Promise<StepReply> {
     const { id } = step;
     const snapshot = this.#snapshots.get(id) ?? newSnapshot(id, this.#deps.clock.now());
     switch (step.type) {
       case 'pin':
-        this.#coordinatorSeenAt.set(coordinator, this.#deps.clock.now());
+        this.#coordinatorSeenAt.set(sender, this.#deps.clock.now());
         for (const group of step.groups) this.#requireLeadership(group);
         this.#assertCapacity(id);
         break;
@@ -260,18 +260,11 @@ export class SnapshotParticipant {
     let applyRequested = false;
     for (const wait of this.#waits) {
       const { replica } = wait.leadership;
-      if (!isStillLeader(wait.leadership)) wait.reject(leaderChangedError(replica.groupId));
-      else if (wait.isSatisfied()) wait.resolve();
-      else if (now > wait.deadline)
-        wait.reject(snapshotError(replica.groupId, 'did not finish its pending writes in time'));
-      else {
-        // Still waiting. If there are entries that can be applied, apply them now.
-        if (!replica.hasEntriesToApply) continue;
+      if (trySettle(wait, now)) this.#waits.delete(wait);
+      else if (replica.hasEntriesToApply) {
         replica.applyNow();
         applyRequested = true;
-        continue;
       }
-      this.#waits.delete(wait);
     }
     return applyRequested;
   }
@@ -360,6 +353,16 @@ function newSnapshot(id: number, now: number): LocalSnapshot {
     createdAt: now,
     renewedAt: now,
   };
+}
+
+/** Resolves or rejects the wait and returns true, unless it must continue. */
+function trySettle({ leadership, deadline, isSatisfied, resolve, reject }: ApplyWait, now: number): boolean {
+  const { groupId } = leadership.replica;
+  if (!isStillLeader(leadership)) reject(leaderChangedError(groupId));
+  else if (isSatisfied()) resolve();
+  else if (now > deadline) reject(snapshotError(groupId, 'did not finish its pending writes in time'));
+  else return false;
+  return true;
 }
 
 function findGrownGroup({ pausedGroups, pinnedIndexes }: LocalSnapshot): number | undefined {

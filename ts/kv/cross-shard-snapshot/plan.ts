@@ -24,7 +24,7 @@ export interface SnapshotScope {
 export interface SnapshotPlan {
   /** The shards whose keys will be read, in key order. */
   readonly shards: readonly PinnedShard[];
-  /** For each pinned group, the node that leads it. Includes the coordinators that are pinned but not read. */
+  /** For each pinned group, the node that leads it. Includes transaction coordinators whose keys are not read. */
   readonly nodeByGroup: ReadonlyMap<number, number>;
   /**
    * Returns false if none of the lock's keys will be read. A transaction writes only keys that it has locked, so the
