@@ -137,7 +137,8 @@ export class UserRefresher {
   async #pollLocal(): Promise<void> {
     const { userStore, cluster } = this.#deps;
     const { appliedIndex, isQuarantined } = cluster.metaReplica;
-    if (appliedIndex === this.#polledAppliedIndex || (this.#revision === NOT_LOADED && !this.#mayLoadFirstTable)) return;
+    if (appliedIndex === this.#polledAppliedIndex || (this.#revision === NOT_LOADED && !this.#mayLoadFirstTable))
+      return;
     this.#isPollingLocal = true;
     try {
       if (isQuarantined) {
@@ -146,7 +147,9 @@ export class UserRefresher {
       }
       const revision = await userStore.localRevision();
       const newest = this.#newest;
-      await this.#loadIfNewer(newest === undefined || revision > newest.revision ? await userStore.readLocal() : newest);
+      await this.#loadIfNewer(
+        newest === undefined || revision > newest.revision ? await userStore.readLocal() : newest,
+      );
       this.#polledAppliedIndex = appliedIndex;
     } finally {
       this.#isPollingLocal = false;

@@ -4,7 +4,13 @@
 // Commands that only nodes may send are rejected here too, so that an ordinary write is searched only once.
 import { EraftError } from '../../base/errors.js';
 import type { KeyRange } from '../../base/key-range.js';
-import { COMMAND, type DecodedCommand, decodeTopLevelCommands, hasCommandKind, KIND_SPECS } from '../../proto/command-batch.js';
+import {
+  COMMAND,
+  type DecodedCommand,
+  decodeTopLevelCommands,
+  hasCommandKind,
+  KIND_SPECS,
+} from '../../proto/command-batch.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { BATCH_STATUS, decodeResultBatch, type ResultBatch } from '../../proto/result-batch.js';
 import { malformed } from '../../proto/table-reader.js';

@@ -420,7 +420,8 @@ export class ReadExecutor {
       } else if (length === 0) {
         this.#asyncReads.push(pending);
         if (isUnparked) this.#lastAsyncUnparked = pending;
-        if (this.#isCallSmallOnly) this.#bodiesForRetry.set(pending, bytes.slice(bodyOffset, bodyOffset + requestBytes));
+        if (this.#isCallSmallOnly)
+          this.#bodiesForRetry.set(pending, bytes.slice(bodyOffset, bodyOffset + requestBytes));
       } else {
         const complete = tags.release(u32At(output, offset + BATCH_TAG_OFFSET));
         complete?.(/* error */ undefined, output, start, start + length);

@@ -76,7 +76,9 @@ export class ReadRound {
   get isInvalid(): boolean {
     const { role, term, isStopped, damage } = this.replica;
     return (
-      isStopped || damage.state.kind === 'missing' || (this.term !== NO_TERM && (role !== 'leader' || term !== this.term))
+      isStopped ||
+      damage.state.kind === 'missing' ||
+      (this.term !== NO_TERM && (role !== 'leader' || term !== this.term))
     );
   }
 

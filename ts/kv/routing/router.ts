@@ -18,8 +18,8 @@ import { withSessionOwner } from '../auth/session-owner.js';
 import type { NodeDeps } from '../node-deps.js';
 import { asEraftError, PendingRequest, type Rejector } from '../pending-request.js';
 import type { Requester } from '../requester.js';
-import { DeadlineWheel } from './deadline-wheel.js';
 import { CancellableWatches } from '../watch/cancellable-watches.js';
+import { DeadlineWheel } from './deadline-wheel.js';
 import type { Forwarder } from './forwarder.js';
 import type { LeaderTracker } from './leader-tracker.js';
 
