@@ -3,7 +3,7 @@
 //! RocksDB drops a deleted row only in a compaction, and schedules compactions by the amount of new
 //! data. A tombstone is small however large its row is, so a store that receives few writes would
 //! keep the space forever. This module estimates the size of the deleted rows, the *garbage*, and
-//! compacts their key range once the garbage is a large part of it.
+//! compacts their key range once the garbage is a large fraction of it.
 //!
 //! A deletion does not read its row. The writer therefore keeps a sample of the deleted keys, and
 //! the maintenance thread looks them up in the table files before their tombstones are flushed.
@@ -67,13 +67,20 @@ struct SampledGarbage {
     bytes: u64,
 }
 
+/// A compaction of the key range that some of the sampled garbage spans.
+struct PlannedCompaction {
+    /// Indexes into `Reclaimer::garbage`.
+    samples: Range<usize>,
+    due_at_ms: u64,
+}
+
 pub struct Reclaimer {
     database: Arc<Database>,
     sample: Arc<Mutex<DeletionSample>>,
     /// Sorted by key.
     garbage: Vec<SampledGarbage>,
-    /// The part of `garbage` to compact, and when. `None` while no key range has enough garbage.
-    planned: Option<(Range<usize>, u64)>,
+    /// `None` while no key range has enough garbage.
+    planned: Option<PlannedCompaction>,
     measure_at_ms: u64,
     /// The thread of the running compaction. It returns the compaction's duration.
     compaction: Option<JoinHandle<Duration>>,
@@ -135,10 +142,10 @@ impl Reclaimer {
         }
     }
 
-    /// Returns a part of `garbage[part]` whose key range is worth a compaction. It bisects `part`,
-    /// so that a few distant deletions do not hide a large one.
-    fn find_part_to_compact(&self, part: Range<usize>) -> Option<Range<usize>> {
-        let garbage = &self.garbage[part.clone()];
+    /// Returns a subrange of `samples`, which are indexes into `garbage`, whose key range is worth
+    /// a compaction. It bisects, so that a few distant deletions do not hide a dense range.
+    fn find_samples_to_compact(&self, samples: Range<usize>) -> Option<Range<usize>> {
+        let garbage = &self.garbage[samples.clone()];
         let bytes = total_bytes(garbage);
         let [first, .., last] = garbage else {
             return None;
@@ -157,11 +164,11 @@ impl Reclaimer {
                 .database
                 .has_disk_space_to_compact(live_bytes, bytes.min(range_bytes))
         {
-            return Some(part);
+            return Some(samples);
         }
-        let middle = part.start + part.len() / 2;
-        self.find_part_to_compact(part.start..middle)
-            .or_else(|| self.find_part_to_compact(middle..part.end))
+        let middle = samples.start + samples.len() / 2;
+        self.find_samples_to_compact(samples.start..middle)
+            .or_else(|| self.find_samples_to_compact(middle..samples.end))
     }
 
     /// Updates the estimate of the garbage, and returns true if the caller should flush and then
@@ -187,12 +194,12 @@ impl Reclaimer {
         if self.compaction.is_some() {
             return false;
         }
-        let due_at_ms = match self.planned {
-            Some((_, due_at_ms)) => due_at_ms,
+        let due_at_ms = match &self.planned {
+            Some(planned) => planned.due_at_ms,
             None => now_ms + START_DELAY_MS,
         };
-        let part = self.find_part_to_compact(0..self.garbage.len());
-        self.planned = part.map(|part| (part, due_at_ms));
+        let samples = self.find_samples_to_compact(0..self.garbage.len());
+        self.planned = samples.map(|samples| PlannedCompaction { samples, due_at_ms });
         match self.planned {
             Some(_) => self.is_urgent || now_ms >= due_at_ms.max(self.paused_until_ms),
             None if !self.is_urgent || now_ms < self.paused_until_ms => false,
@@ -209,31 +216,40 @@ impl Reclaimer {
         if self.database.check_not_stopped().is_err() {
             return;
         }
-        // Without the space for one part, a sweep can still succeed if nearly all rows are deleted.
-        let must_measure_live_rows = self.planned.is_none() && !self.has_space_to_sweep();
-        let (first, last) = if let Some((part, _)) = self.planned.take() {
-            let mut keys = self.garbage.drain(part).map(|garbage| garbage.key);
-            (keys.next(), keys.next_back())
-        } else if must_measure_live_rows {
-            (None, None)
+        if let Some(planned) = self.planned.take() {
+            let mut keys = self
+                .garbage
+                .drain(planned.samples)
+                .map(|garbage| garbage.key);
+            let (first, last) = (keys.next(), keys.next_back());
+            drop(keys);
+            self.spawn(move |database| database.db.compact_range(first, last));
+        } else if !self.has_space_to_sweep() {
+            // Compacting the whole store can still succeed if nearly all rows are deleted.
+            self.spawn(|database| {
+                if database.has_disk_space_for_live_rows() {
+                    database.db.compact_range(None::<&[u8]>, None::<&[u8]>);
+                }
+            });
         } else if let Some(first) = self.sweep_from.take() {
-            self.sweep_from = self.database.end_of_part(&first);
-            (Some(first), self.sweep_from.clone())
-        } else {
-            return;
-        };
+            let last = self.database.end_of_part(&first);
+            self.sweep_from = last.clone();
+            self.spawn(move |database| database.db.compact_range(Some(first), last));
+        }
+    }
+
+    /// Runs `compact` on its own thread. It blocks until RocksDB has finished, and the maintenance
+    /// thread must not wait.
+    fn spawn(&mut self, compact: impl FnOnce(&Database) + Send + 'static) {
         let database = self.database.clone();
-        // The call blocks until RocksDB has finished, and the maintenance thread must not wait.
-        let compact = move || {
+        let timed = move || {
             let started = Instant::now();
-            if !must_measure_live_rows || database.has_disk_space_for_live_rows() {
-                database.db.compact_range(first, last);
-            }
+            compact(&database);
             started.elapsed()
         };
         // If no thread can be started, the space is left to the next compaction.
         let builder = thread::Builder::new().name("eraft-reclaim".to_owned());
-        self.compaction = builder.spawn(compact).ok();
+        self.compaction = builder.spawn(timed).ok();
     }
 }
 
