@@ -47,6 +47,9 @@ use crate::store::KeyRange;
 pub const KEYSPACE_ID_BYTES: usize = 4;
 pub(in crate::store) const PREFIX_BYTES: usize = 5;
 
+/// The keyspace that holds the metadata rows, and no others.
+pub(super) const METADATA_KEYSPACE: u32 = 0;
+
 pub(super) const KIND_METADATA: u8 = 1;
 pub(in crate::store) const KIND_GROUP: u8 = 2;
 pub(in crate::store) const KIND_DATA: u8 = 3;
@@ -122,13 +125,13 @@ pub(in crate::store) const fn group_prefix(keyspace: u32) -> Prefix {
 }
 
 /// The prefix of the metadata rows of the store and its groups.
-pub(in crate::store) const METADATA_PREFIX: Prefix = prefix(0, KIND_METADATA);
+pub(in crate::store) const METADATA_PREFIX: Prefix = prefix(METADATA_KEYSPACE, KIND_METADATA);
 
 /// A range of RocksDB keys: the inclusive start and the exclusive end.
 pub(in crate::store) type RowRange = (Vec<u8>, Vec<u8>);
 
 pub(in crate::store) fn metadata_row_range() -> RowRange {
-    row_range(0, KIND_METADATA, &[], &[])
+    row_range(METADATA_KEYSPACE, KIND_METADATA, &[], &[])
 }
 
 /// Returns the range of a group's own rows, such as its sessions and transaction locks.

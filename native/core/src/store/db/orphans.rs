@@ -5,13 +5,13 @@
 use rocksdb::DBRawIterator;
 use rustc_hash::FxHashSet;
 
-use super::keys::{KEYSPACE_ID_BYTES, RowRange, client_row_ranges, group_row_range, keyspace_end};
+use super::keys::{
+    KEYSPACE_ID_BYTES, METADATA_KEYSPACE, RowRange, client_row_ranges, group_row_range,
+    keyspace_end,
+};
 use super::large_rows::with_bodies;
 use crate::store::StoreError;
 use crate::store::shard::group_state::GroupState;
-
-/// This keyspace holds only the store's metadata, so the search skips it.
-const METADATA_KEYSPACE: u32 = 0;
 
 /// Returns a (keyspace id, range) pair for each range of orphaned rows. The range is `None` if the
 /// whole keyspace is orphaned. `groups` has the id and state of each group. Costs one seek per

@@ -3,6 +3,7 @@
 use rocksdb::properties;
 
 use super::database::Database;
+use super::unlisted_tables::tables_in;
 
 /// Sizes are in bytes. Estimates come from RocksDB.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,12 +55,7 @@ pub(in crate::store) fn status(database: &Database) -> StoreStatus {
 }
 
 pub(in crate::store) fn compaction_space(database: &Database) -> CompactionSpace {
-    let entries = std::fs::read_dir(database.db.path())
-        .into_iter()
-        .flatten()
-        .flatten();
-    let tables = entries.filter(|entry| entry.path().extension().is_some_and(|it| it == "sst"));
-    let bytes: u64 = tables
+    let bytes: u64 = tables_in(database.db.path())
         .filter_map(|entry| Some(entry.metadata().ok()?.len()))
         .sum();
     CompactionSpace {

@@ -35,11 +35,13 @@ pub fn keep_deleted(store: &Path) -> Option<PathBuf> {
     dir.exists().then_some(dir)
 }
 
+/// Deletes all preserved tables, including those of earlier starts.
 pub fn remove_all(store: &Path) {
     let _ = fs::remove_dir_all(store.join(DIR));
 }
 
-fn tables_in(dir: &Path) -> impl Iterator<Item = DirEntry> {
+/// Lists the table files in `dir`, or nothing if it cannot be read.
+pub(super) fn tables_in(dir: &Path) -> impl Iterator<Item = DirEntry> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     entries.filter(|entry| entry.path().extension().is_some_and(|it| it == "sst"))
 }

@@ -13,8 +13,7 @@ use crate::command::{
 use crate::record::{KIND_COMMANDS, RecordView};
 use crate::store::db::database::Database;
 use crate::store::db::keys::{
-    KEYSPACE_ID_BYTES, KIND_DATA, PREFIX_BYTES, Prefix, data_prefix, page_key, page_prefix,
-    timer_prefix,
+    PREFIX_BYTES, Prefix, data_prefix, is_data_key, page_key, page_prefix, timer_prefix,
 };
 use crate::store::db::value::StoredValue;
 use crate::store::redis::payload::guess_keys;
@@ -135,7 +134,7 @@ impl RowLookup {
             return Ok(0);
         };
         let (prefix, key) = self.row_key.split_at(PREFIX_BYTES);
-        let is_value = prefix[KEYSPACE_ID_BYTES] == KIND_DATA;
+        let is_value = is_data_key(&self.row_key);
         if !(self.includes_first_page && is_value && StoredValue::parse(&row)?.is_collection()) {
             return Ok(row.len());
         }

@@ -23,7 +23,7 @@ impl KeyRange {
     /// Returns true if the range is not empty and its bounds are within the key size limit.
     pub fn is_valid(&self) -> bool {
         let are_bounds_within_limit = self.start.len().max(self.end.len()) <= KEY_BYTES_MAX;
-        are_bounds_within_limit && (self.end.is_empty() || self.start < self.end)
+        are_bounds_within_limit && is_before_end(&self.start, &self.end)
     }
 
     pub fn contains(&self, key: &[u8]) -> bool {
