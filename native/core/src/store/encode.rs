@@ -5,7 +5,8 @@
 //!
 //! Messages are appended to `out`. The diagram above each encoder shows the offsets of its fields
 //! from the start of the message. An arrow marks a pointer, `zero` is padding, and `n` is the
-//! length of a vector.
+//! length of a vector. The field `log_time` is left zero here, and is filled in when the response
+//! is sent (ts/proto/response-log-time.ts).
 
 use eraft_redis::ValueType;
 
@@ -18,6 +19,8 @@ pub(super) const RESULT_BYTES: usize = 24;
 /// The encoded size of an `EntryHeader`: value length (u32), key length and flags (u32), operand
 /// (u64).
 const ENTRY_BYTES: usize = 16;
+const ENTRY_FLAGS_OFFSET: usize = 4;
+const ENTRY_OPERAND_OFFSET: usize = 8;
 /// A flag in `EntryHeader.key_length_and_flags`: the key exists.
 const PRESENT: u32 = 1 << 31;
 /// A flag in `EntryHeader.key_length_and_flags`: the value did not fit in the response.
@@ -197,7 +200,11 @@ impl<'o> ReadResultWriter<'o> {
     /// Adds an entry for a key that does not exist.
     pub(super) fn push_absent(&mut self, absence_token: Option<u64>) {
         let operand = absence_token.unwrap_or(0);
-        put_u64(self.out, self.next_entry_offset + 8, operand);
+        put_u64(
+            self.out,
+            self.next_entry_offset + ENTRY_OPERAND_OFFSET,
+            operand,
+        );
         self.next_entry_offset += ENTRY_BYTES;
     }
 
@@ -235,7 +242,11 @@ impl<'o> ReadResultWriter<'o> {
 
     /// Adds an entry for a key that was skipped because the request had read too much.
     pub(super) fn push_unread(&mut self) {
-        put_u32(self.out, self.next_entry_offset + 4, VALUE_OMITTED);
+        put_u32(
+            self.out,
+            self.next_entry_offset + ENTRY_FLAGS_OFFSET,
+            VALUE_OMITTED,
+        );
         self.next_entry_offset += ENTRY_BYTES;
     }
 
@@ -250,8 +261,16 @@ impl<'o> ReadResultWriter<'o> {
                 None => VALUE_OMITTED,
             };
         put_u32(self.out, self.next_entry_offset, written.length as u32);
-        put_u32(self.out, self.next_entry_offset + 4, PRESENT | flags);
-        put_u64(self.out, self.next_entry_offset + 8, written.revision);
+        put_u32(
+            self.out,
+            self.next_entry_offset + ENTRY_FLAGS_OFFSET,
+            PRESENT | flags,
+        );
+        put_u64(
+            self.out,
+            self.next_entry_offset + ENTRY_OPERAND_OFFSET,
+            written.revision,
+        );
         self.next_entry_offset += ENTRY_BYTES;
     }
 

@@ -63,19 +63,18 @@ impl StoreError {
     /// Returns the number that identifies this error in the protocol (see `ts/base/errors.ts`).
     pub fn error_code(&self) -> u16 {
         match self {
-            // Clients see both as ERAFT_OVERLOADED.
-            StoreError::Busy | StoreError::TooManySnapshots => 3,
-            StoreError::DiskFull { .. } => 4,
-            StoreError::SnapshotLost => 10,
-            StoreError::WrongShard => 13,
-            StoreError::HistoryLost => 14,
-            StoreError::KeyLocked => 19,
+            StoreError::Busy | StoreError::TooManySnapshots => 3, // ERAFT_OVERLOADED
+            StoreError::DiskFull { .. } => 4,                     // ERAFT_DISK_FULL
+            StoreError::SnapshotLost => 10,                       // ERAFT_SNAPSHOT_LOST
+            StoreError::WrongShard => 13,                         // ERAFT_WRONG_SHARD
+            StoreError::HistoryLost => 14,                        // ERAFT_HISTORY_LOST
+            StoreError::KeyLocked => 19,                          // ERAFT_KEY_LOCKED
             StoreError::InvalidRequest(error) => error.error_code(),
-            StoreError::IdentityMismatch => 42,
-            StoreError::Corrupted { .. } => 43,
-            StoreError::UnsupportedFormat { .. } => 44,
-            StoreError::Io { .. } => 45,
-            StoreError::InvalidEntry { .. } => 48,
+            StoreError::IdentityMismatch => 42, // ERAFT_DATA_MISMATCH
+            StoreError::Corrupted { .. } => 43, // ERAFT_DATA_DAMAGED
+            StoreError::UnsupportedFormat { .. } => 44, // ERAFT_DATA_VERSION
+            StoreError::Io { .. } => 45,        // ERAFT_IO
+            StoreError::InvalidEntry { .. } => 48, // ERAFT_FAILED
         }
     }
 

@@ -37,6 +37,17 @@ pub(super) const BOTTOMMOST_DELAY_SECONDS: u32 = 600;
 /// The partition size of a table file's index and filter.
 const METADATA_BLOCK_BYTES: usize = 16 * 1024;
 
+/// RocksDB's cache of open files has one internal shard for this many files, up to its default
+/// number of shards.
+const OPEN_FILES_PER_CACHE_SHARD: i32 = 16;
+const OPEN_FILE_CACHE_SHARDS_MAX: i32 = 64;
+/// The most threads among which RocksDB divides one compaction.
+const SUBCOMPACTIONS_MAX: u64 = 4;
+/// The target size of the first level below level 0, in table files.
+const BASE_LEVEL_FILES: u64 = 8;
+/// Fixed, so that an upgrade of RocksDB does not change the format of new table files.
+const TABLE_FORMAT_VERSION: i32 = 5;
+
 /// The `RowCache` initializes its whole hash table when it is first used, which pauses reads.
 const ROW_CACHE_BYTES_MAX: usize = 128 * MIB as usize;
 
@@ -87,6 +98,7 @@ pub struct StoreOptions {
     pub memtable_bytes: usize,
     /// The size of the table files that a compaction writes. The levels scale with it.
     pub table_file_bytes: u64,
+    /// The file system's quota, which limits the free space for flushes and compactions.
     pub quota: Quota,
     pub compression: Compression,
     pub max_open_files: i32,
@@ -181,7 +193,7 @@ impl StoreOptions {
         options.set_max_open_files(self.max_open_files);
         // Each shard of the cache of open files rounds its share up, so a small limit holds only
         // with few shards.
-        let shards = self.max_open_files.clamp(16, 1024) / 16;
+        let shards = (self.max_open_files / OPEN_FILES_PER_CACHE_SHARD).clamp(1, OPEN_FILE_CACHE_SHARDS_MAX);
         options.set_table_cache_num_shard_bits(shards.ilog2() as i32);
         // A store has few table files to load when it opens, so starting RocksDB's default of 16
         // threads would take longer than the loading itself.
@@ -216,11 +228,13 @@ impl StoreOptions {
                 /* deletion_ratio (disabled) */ 0.0,
             );
         }
-        // RocksDB gives a quarter of the jobs to flushes, and at least one.
+        // RocksDB gives a quarter of the jobs to flushes, and at least one. Adding `flush_jobs`
+        // leaves exactly `threads` jobs for compactions.
         let threads = self.compaction_threads;
-        options.set_max_background_jobs((threads + ((threads - 1) / 3).max(1)) as i32);
+        let flush_jobs = ((threads - 1) / 3).max(1);
+        options.set_max_background_jobs((threads + flush_jobs) as i32);
         // Level 0 is compacted by one job at a time, which only subcompactions can speed up.
-        options.set_max_subcompactions(threads.div_ceil(2).min(4) as u32);
+        options.set_max_subcompactions(threads.div_ceil(2).min(SUBCOMPACTIONS_MAX) as u32);
     }
 
     fn change_log_options(&self, table_options: &BlockBasedOptions) -> Options {
@@ -270,7 +284,7 @@ impl StoreOptions {
         options.set_level_zero_stop_writes_trigger(L0_STOP_TRIGGER);
         options.set_soft_pending_compaction_bytes_limit(PENDING_SLOWDOWN_BYTES as usize);
         options.set_hard_pending_compaction_bytes_limit(2 * PENDING_SLOWDOWN_BYTES as usize);
-        options.set_max_bytes_for_level_base(8 * self.table_file_bytes);
+        options.set_max_bytes_for_level_base(BASE_LEVEL_FILES * self.table_file_bytes);
         options.set_target_file_size_base(self.table_file_bytes);
         options.set_compression_type(self.compression_type());
     }
@@ -304,7 +318,7 @@ impl StoreOptions {
     fn table_options(block_cache: &Cache) -> BlockBasedOptions {
         let mut table_options = BlockBasedOptions::default();
         table_options.set_block_cache(block_cache);
-        table_options.set_format_version(5);
+        table_options.set_format_version(TABLE_FORMAT_VERSION);
         table_options.set_bloom_filter(/* bits_per_key */ 10.0, /* block_based */ false);
         table_options.set_whole_key_filtering(true);
         // Partition indexes and filters. The whole filter of a table file with millions of small

@@ -7,6 +7,9 @@ use crate::bytes::split_u64;
 use crate::store::StoreError;
 use crate::store::expiry::clock::{Expiry, ExpiryClock};
 
+/// The first byte has one of the versions below in its lower bits, and the `ValueType` above them.
+const VERSION_BITS: u8 = 4;
+const VERSION_MASK: u8 = (1 << VERSION_BITS) - 1;
 const VALUE_WITHOUT_TTL: u8 = 1;
 const VALUE_WITH_TTL: u8 = 2;
 const VALUE_OF_LOCK: u8 = 3;
@@ -50,9 +53,9 @@ impl<'v> StoredValue<'v> {
 
     #[inline]
     fn decode(row: &'v [u8]) -> Option<StoredValue<'v>> {
-        let (&version, rest) = row.split_first()?;
+        let (&first_byte, rest) = row.split_first()?;
         let (revision, rest) = split_u64(rest)?;
-        let (expiry, bytes) = match version & 0xf {
+        let (expiry, bytes) = match first_byte & VERSION_MASK {
             VALUE_WITHOUT_TTL => (Expiry::Never, rest),
             VALUE_WITH_TTL => split_u64(rest).map(|(time, rest)| (Expiry::Ttl(time), rest))?,
             VALUE_OF_LOCK => split_u64(rest).map(|(time, rest)| (Expiry::Lock(time), rest))?,
@@ -61,7 +64,7 @@ impl<'v> StoredValue<'v> {
         Some(StoredValue {
             revision,
             expiry,
-            value_type: ValueType::from_u8(version >> 4)?,
+            value_type: ValueType::from_u8(first_byte >> VERSION_BITS)?,
             bytes,
         })
     }
@@ -111,9 +114,9 @@ impl<'v> StoredValue<'v> {
             Expiry::Lock(time) => (VALUE_OF_LOCK, time, HEADER_BYTES_WITH_TTL),
         };
         let mut header = [0; HEADER_BYTES_WITH_TTL];
-        header[0] = version | (self.value_type as u8) << 4;
-        header[1..9].copy_from_slice(&self.revision.to_le_bytes());
-        header[9..].copy_from_slice(&time.to_le_bytes());
+        header[0] = version | (self.value_type as u8) << VERSION_BITS;
+        header[1..HEADER_BYTES_WITHOUT_TTL].copy_from_slice(&self.revision.to_le_bytes());
+        header[HEADER_BYTES_WITHOUT_TTL..].copy_from_slice(&time.to_le_bytes());
         (header, length)
     }
 }

@@ -89,8 +89,10 @@ pub(in crate::store) fn time_at(
 }
 
 /// Reads the payload of a no-op record: `| cluster id, 16 bytes | earliest u64 | latest u64 |`.
+/// A bound of zero is unknown.
 fn unix_time_bounds(payload: &[u8]) -> Option<[Option<u64>; 2]> {
-    let (earliest, rest) = split_u64(payload.get(16..)?)?;
+    let (_cluster_id, bounds) = payload.split_first_chunk::<16>()?;
+    let (earliest, rest) = split_u64(bounds)?;
     let (latest, _) = split_u64(rest)?;
     Some([earliest, latest].map(|time| nonzero(time.min(TIME_MAX))))
 }

@@ -13,6 +13,8 @@ use crate::store::{ReadSnapshot, StoreError};
 /// The target number of timers in a span. Larger spans make the search slower, because finding one
 /// due timer scans its whole span. Smaller spans need more memory, about a hundred bytes each.
 const TIMERS_PER_SPAN: usize = 64;
+/// A span with fewer timers is merged into its predecessor, unless one of them is due.
+const TIMERS_PER_SPAN_MIN: usize = TIMERS_PER_SPAN / 4;
 /// The limits of one search: timers read, keys found, and bytes of those keys.
 const TIMERS_SCANNED_MAX: usize = 32 * 1024;
 const KEYS_MAX: usize = 8 * 1024;
@@ -129,7 +131,7 @@ impl ExpirySearch {
         }
         // Merge a span with few timers, none of them due. Such a span was not subdivided above.
         let (_, due) = new_spans[0];
-        Ok(if count < TIMERS_PER_SPAN / 4 && due > self.time {
+        Ok(if count < TIMERS_PER_SPAN_MIN && due > self.time {
             SpanUpdate::MergeIntoPredecessor { due }
         } else {
             SpanUpdate::Replace(new_spans)

@@ -1,6 +1,5 @@
-//! The rows that replace the whole state of a group when a Raft snapshot is installed. RocksDB's
-//! own WAL is off, so a write is durable only after a memtable flush. `Store::install_state`
-//! switches to the new state.
+//! The rows that replace the whole state of a group when a Raft snapshot is installed: which rows
+//! are accepted, and where they are staged until `Store::install_state` switches to them.
 
 use crate::command::limits;
 use crate::store::apply::events::is_valid_event_row;
@@ -21,6 +20,11 @@ use crate::store::redis::script_clock::is_valid_clock_row;
 use crate::store::redis::scripts::is_valid_script_row;
 use crate::store::txn::lock_table::{IMPORTED_LOCK_TAG, PREPARED_LOCK_TAG, is_valid_txn_lock_row};
 
+/// The size of a session id, a sequence number or a page number in a row's key.
+const NUMBER_BYTES: usize = size_of::<u64>();
+/// A page of the change log begins with the offset of its first change.
+const PAGE_HEADER_BYTES: usize = size_of::<u16>();
+
 /// A replacement state that is still being written. `data_keyspace` holds the client keys, and
 /// `group_keyspace` holds client sessions and other per-group rows. They may be the same
 /// keyspace.
@@ -34,10 +38,13 @@ pub struct StagedState {
 /// `key` excludes the keyspace id.
 pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
     match key {
-        [KIND_GROUP, SESSION_ROW_TAG, id @ ..] => id.len() == 8 && is_valid_session(value),
-        [KIND_GROUP, SESSION_RESULT_TAG, session_and_sequence @ ..] => {
-            // The key of divided results ends with the index of the row.
-            matches!(session_and_sequence.len(), 16 | 17)
+        [KIND_GROUP, SESSION_ROW_TAG, id @ ..] => {
+            id.len() == NUMBER_BYTES && is_valid_session(value)
+        }
+        [KIND_GROUP, SESSION_RESULT_TAG, suffix @ ..] => {
+            // A session id and a sequence number. If the results take several rows, a byte with
+            // the index of the row follows.
+            matches!(suffix.get(2 * NUMBER_BYTES..), Some([] | [_]))
         }
         [
             KIND_GROUP,
@@ -46,8 +53,8 @@ pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
         ] => is_valid_txn_lock_row(suffix, value),
         [KIND_GROUP, CHANGE_LOG_HEAD_TAG] => value.len() == CHANGE_LOG_HEAD_BYTES,
         [KIND_GROUP, CHANGE_LOG_PAGE_TAG, number @ ..] => {
-            // A page begins with a two-byte header.
-            number.len() == 8 && (2..=2 + CHANGE_LOG_PAGE_BYTES).contains(&value.len())
+            let lengths = PAGE_HEADER_BYTES..=PAGE_HEADER_BYTES + CHANGE_LOG_PAGE_BYTES;
+            number.len() == NUMBER_BYTES && lengths.contains(&value.len())
         }
         [KIND_GROUP, suffix @ ..] if [USERS_KEY, BACKUP_RECORD_KEY].contains(&suffix) => {
             is_valid_value(value)
