@@ -807,7 +807,7 @@ impl EngineHandle {
         let found = reader.get_cached_if(group, key, condition, &mut scratch)?;
         Ok(match found {
             CachedRead::Absent => Lookup::Absent,
-            CachedRead::NotInMemory => Lookup::Miss,
+            CachedRead::Miss => Lookup::Miss,
             CachedRead::Found => copy_found(&scratch, out),
         })
     }

@@ -338,7 +338,7 @@ fn store_files(
         memory_disk: in_memory_disk,
         // Seeds the ids of the RocksDB snapshots that scans pin. The rotation makes it differ from
         // the WAL's salt.
-        snapshot_id_seed: options.entropy_seed().rotate_left(32),
+        random_seed: options.entropy_seed().rotate_left(32),
         limits: StoreLimits {
             read_snapshots_max: options.read_snapshots_max,
             read_snapshot_idle_ms: options.read_snapshot_idle_ms,

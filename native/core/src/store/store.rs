@@ -143,7 +143,7 @@ impl Store {
         let published = Arc::new(PublishedGroups::new(database.clone(), published));
         // The cache gives clients tokens that show whether a key has changed. The seed is random
         // for each open, so a token from before a restart never matches a new one.
-        let seed = options.snapshot_id_seed;
+        let seed = options.random_seed;
         let row_cache = Arc::new(RowCache::new(options.row_cache_bytes(), seed));
         let cross_shard = Arc::new(CrossShardSnapshots::new(published.clone()));
         let deletion_sample: Arc<Mutex<DeletionSample>> = Arc::default();
@@ -414,7 +414,7 @@ impl Store {
         });
         // Invalidates the cached rows of the keys that `batch` writes.
         self.row_cache
-            .record_writes(batch.overlay_keys(), visible_from);
+            .record_writes(batch.written_keys(), visible_from);
         let result = self.database.write(encoded, no_slowdown);
         if result.is_err() {
             self.published.lock().pending_write = None;

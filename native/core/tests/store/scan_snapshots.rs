@@ -90,9 +90,9 @@ fn scan_snapshot_ids_are_not_sequential() {
 #[test]
 fn scan_snapshot_ids_differ_between_restarts() {
     const JAVASCRIPT_SAFE_INTEGER_MAX: u64 = (1 << 53) - 1;
-    let ids = [0, 1, u64::MAX].map(|snapshot_id_seed| {
+    let ids = [0, 1, u64::MAX].map(|random_seed| {
         let db = store_with_two_keys(StoreOptions {
-            snapshot_id_seed,
+            random_seed,
             ..StoreOptions::default()
         });
         pin_snapshot(&db, AtMs(0)).unwrap()

@@ -159,7 +159,7 @@ pub trait StoreHelpers {
         match outcome.unwrap() {
             CachedRead::Found => MemoryRead::Found(value[CACHED_HEADER_BYTES..].to_vec()),
             CachedRead::Absent => MemoryRead::Absent,
-            CachedRead::NotInMemory => MemoryRead::NotInMemory,
+            CachedRead::Miss => MemoryRead::NotInMemory,
         }
     }
 

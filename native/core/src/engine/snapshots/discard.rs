@@ -85,9 +85,7 @@ fn step(
             Store::destroy(&slot.files.path, &slot.files.options)?;
             // The ids and tokens that the old store has issued must not match those of this one.
             let salt = u64::from(damage.version()).wrapping_mul(0x9E37_79B9_7F4A_7C15);
-            let store = slot
-                .files
-                .open(|options| options.snapshot_id_seed ^= salt)?;
+            let store = slot.files.open(|options| options.random_seed ^= salt)?;
             store.mark_discarded(&damage.record().missing);
             DiscardTask::Attach(Box::new(store))
         }

@@ -108,7 +108,7 @@ pub struct StoreOptions {
     pub memory_disk: Option<MemoryDisk>,
     /// The seed for the ids of the snapshots that scans pin, and for the `RowCache`. It must be
     /// random for each start, so that no id from another node or an earlier start matches here.
-    pub snapshot_id_seed: u64,
+    pub random_seed: u64,
     /// False for a damaged store. See `Store::stop_compactions`.
     pub compacts: bool,
     pub limits: StoreLimits,
@@ -125,7 +125,7 @@ impl Default for StoreOptions {
             max_open_files: 1024,
             compaction_threads: 1,
             memory_disk: None,
-            snapshot_id_seed: 0,
+            random_seed: 0,
             compacts: true,
             limits: StoreLimits::default(),
         }
@@ -193,7 +193,8 @@ impl StoreOptions {
         options.set_max_open_files(self.max_open_files);
         // Each shard of the cache of open files rounds its share up, so a small limit holds only
         // with few shards.
-        let shards = (self.max_open_files / OPEN_FILES_PER_CACHE_SHARD).clamp(1, OPEN_FILE_CACHE_SHARDS_MAX);
+        let shards =
+            (self.max_open_files / OPEN_FILES_PER_CACHE_SHARD).clamp(1, OPEN_FILE_CACHE_SHARDS_MAX);
         options.set_table_cache_num_shard_bits(shards.ilog2() as i32);
         // A store has few table files to load when it opens, so starting RocksDB's default of 16
         // threads would take longer than the loading itself.

@@ -100,9 +100,9 @@ impl WriteBatchBuilder {
         self.deletions
     }
 
-    /// Returns the full RocksDB keys that `add_overlay` and `set_page` added, so that the caller
-    /// can invalidate them in the `RowCache`.
-    pub fn overlay_keys(&self) -> impl Iterator<Item = &[u8]> {
+    /// Returns the full RocksDB keys that `add_overlay` and `set_page` put or deleted, so that the
+    /// caller can invalidate them in the `RowCache`.
+    pub fn written_keys(&self) -> impl Iterator<Item = &[u8]> {
         self.put_keys().chain(self.deleted_keys())
     }
 
@@ -157,7 +157,7 @@ impl WriteBatchBuilder {
     pub fn set_page(&mut self, keyspace: u32, page_key: &[u8], bytes: &[u8]) {
         let prefix = page_prefix(keyspace);
         match bytes {
-            [] => self.add_overlay_deletion(&prefix, page_key, /* is_covered */ false),
+            [] => self.add_tracked_deletion(&prefix, page_key, /* is_covered */ false),
             _ => {
                 self.put(&prefix, page_key, /* header */ &[], bytes);
                 self.record_last_put(page_key);
@@ -277,14 +277,15 @@ impl WriteBatchBuilder {
             } else {
                 while tombstones.next_if(|(_, end)| *end <= key).is_some() {}
                 let is_covered = tombstones.peek().is_some_and(|(first, _)| *first <= key);
-                self.add_overlay_deletion(prefix, key, is_covered);
+                self.add_tracked_deletion(prefix, key, is_covered);
             }
         }
         self.sort_order = sort_order;
     }
 
-    /// `is_covered` is true if a range tombstone of this batch already deletes the key.
-    fn add_overlay_deletion(&mut self, prefix: &Prefix, key: &[u8], is_covered: bool) {
+    /// Deletes a key, and adds it to `deleted_keys`. `is_covered` is true if a range tombstone of
+    /// this batch already deletes the key.
+    fn add_tracked_deletion(&mut self, prefix: &Prefix, key: &[u8], is_covered: bool) {
         match is_covered {
             true => self.deletions += 1,
             false => self.delete(prefix, key),

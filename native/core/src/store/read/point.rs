@@ -41,7 +41,8 @@ pub const CACHED_HEADER_BYTES: usize = 16;
 pub enum CachedRead {
     Found,
     Absent,
-    NotInMemory,
+    /// The caller must fall back to `PointReader::read`.
+    Miss,
 }
 
 /// What a read under a lease requires (see `engine/leases.rs`). The default requires nothing.
@@ -175,13 +176,13 @@ impl PointReader {
             values.len() <= EXPIRY_CHECK_BYTES_MAX
                 && self
                     .get_cached_if(group, key, condition, &mut values)
-                    .is_ok_and(|read| read != CachedRead::NotInMemory)
+                    .is_ok_and(|read| read != CachedRead::Miss)
         })
     }
 
     /// Appends a header (`CACHED_HEADER_BYTES`) and the current value of `key` to `out`, reading
-    /// only from memory. `NotInMemory` tells the caller to fall back to `read`. It is also returned
-    /// if `condition` does not hold, or the key is in another shard, is locked or is a collection.
+    /// only from memory. Returns `Miss` if the key is not in memory, is in another shard, is locked
+    /// or is a collection, and if `condition` does not hold.
     pub fn get_cached_if(
         &self,
         group: u32,
@@ -196,11 +197,11 @@ impl PointReader {
         let snapshot = self.published.snapshot(group).ok();
         let Some(snapshot) = snapshot.filter(|snapshot| snapshot.descriptor().is_readable(key))
         else {
-            return Ok(CachedRead::NotInMemory);
+            return Ok(CachedRead::Miss);
         };
         let key = row_key(snapshot.descriptor(), key);
         let Some(row) = snapshot.get_cached(&key)? else {
-            return Ok(CachedRead::NotInMemory);
+            return Ok(CachedRead::Miss);
         };
         if let Some(row) = &row {
             let (hash, sequence) = (self.row_cache.hash(&key), snapshot.sequence_number());
@@ -257,7 +258,7 @@ fn append_cached_value(
     out: &mut Vec<u8>,
 ) -> Result<CachedRead, StoreError> {
     if applied.index < condition.applied_index_min {
-        return Ok(CachedRead::NotInMemory);
+        return Ok(CachedRead::Miss);
     }
     let clock = applied.clock();
     let Some(stored) = row.map_or(Ok(None), |row| StoredValue::parse_if_live(row, clock))? else {
@@ -268,11 +269,11 @@ fn append_cached_value(
         .at_log_time(condition.log_time_horizon)
         .has_passed(stored.expiry)
     {
-        return Ok(CachedRead::NotInMemory);
+        return Ok(CachedRead::Miss);
     }
     // Only a `ReadResult` can report a type.
     if stored.is_collection() {
-        return Ok(CachedRead::NotInMemory);
+        return Ok(CachedRead::Miss);
     }
     let expires_at = clock.to_log_time(stored.expiry).unwrap_or_default();
     out.extend_from_slice(&stored.revision.to_le_bytes());

@@ -43,14 +43,8 @@ pub(in crate::store) struct OwnedSnapshot {
 }
 
 impl OwnedSnapshot {
-    pub fn sequence_number(&self) -> u64 {
-        self.snapshot.sequence_number()
-    }
-}
-
-impl ReadSnapshot {
-    /// Takes a plain RocksDB snapshot. Pass it to `new` to combine it with a group's state.
-    pub(in crate::store) fn pin(database: &Arc<Database>) -> OwnedSnapshot {
+    /// Takes a plain RocksDB snapshot. `ReadSnapshot::new` combines it with a group's state.
+    pub fn new(database: &Arc<Database>) -> OwnedSnapshot {
         let database = Arc::clone(database);
         let snapshot = database.db.snapshot();
         // SAFETY: this extends the lifetime of the snapshot's borrow of `database.db` to 'static.
@@ -71,6 +65,12 @@ impl ReadSnapshot {
         }
     }
 
+    pub fn sequence_number(&self) -> u64 {
+        self.snapshot.sequence_number()
+    }
+}
+
+impl ReadSnapshot {
     pub(in crate::store) fn new(
         snapshot: OwnedSnapshot,
         group: u32,

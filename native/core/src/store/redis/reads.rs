@@ -61,7 +61,7 @@ pub(in crate::store) fn read_replies(
         let next = match outcome {
             Ok(next) => next,
             Err(Interruption::Failed(error)) => return Err(error),
-            Err(Interruption::NotInMemory) => return Ok(false),
+            Err(Interruption::Miss) => return Ok(false),
             // The interrupted command starts the next call, with the full cost and size limits.
             Err(_) if call.completed > 0 => Next::Continue,
             Err(Interruption::OverBudget) if is_nonblocking => return Ok(false),

@@ -35,7 +35,8 @@ pub(super) enum KeyScope<'s> {
 
 /// Why a command was stopped before it had a reply.
 pub(super) enum Interruption {
-    NotInMemory,
+    /// `RowSource::Memory` lacks a row, or a key expires by its horizon.
+    Miss,
     OverBudget,
     /// It uses a key of another shard or a locked one, lists keys, calls TIME, or writes.
     NeedsLog,
@@ -138,12 +139,12 @@ impl<'s> SnapshotKeys<'s> {
             return Ok(());
         }
         if snapshot.database().has_injected_damage(key) {
-            return Err(Interruption::NotInMemory);
+            return Err(Interruption::Miss);
         }
         let found = snapshot.get_cached(key);
         if let Some(row) = found
             .map_err(Interruption::Failed)?
-            .ok_or(Interruption::NotInMemory)?
+            .ok_or(Interruption::Miss)?
         {
             self.row.extend_from_slice(&row);
             cache.try_insert(key, hash, sequence, &row);
@@ -166,7 +167,7 @@ impl<'s> SnapshotKeys<'s> {
         } = self.source
             && clock.at_log_time(horizon).has_passed(stored.expiry)
         {
-            return Err(Interruption::NotInMemory);
+            return Err(Interruption::Miss);
         }
         // Only a log entry makes a key expire. One that is overdue until then has 1 ms left.
         let deadline = clock.deadline(stored.expiry);

@@ -16,6 +16,7 @@ use crate::store::db::database::Database;
 use crate::store::db::keys::RowRange;
 use crate::store::db::keyspace::{Garbage, Keyspace, Keyspaces};
 use crate::store::db::orphans::find_orphans;
+use crate::store::read::read_snapshot::OwnedSnapshot;
 use crate::store::txn::lock_table::TxnLocks;
 use crate::store::{AppliedPosition, KeyRange, ReadSnapshot, StoreError};
 
@@ -67,7 +68,7 @@ impl PublishedGroups {
     /// Takes a snapshot of the group. Fails with `WrongShard` if it has no state on this node.
     pub fn snapshot(&self, group: u32) -> Result<ReadSnapshot, StoreError> {
         let published = self.lock();
-        let snapshot = ReadSnapshot::pin(&self.database);
+        let snapshot = OwnedSnapshot::new(&self.database);
         let sequence_number = snapshot.sequence_number();
         // `published` describes each group as of the last finished RocksDB write. A write in
         // progress may already be visible to the RocksDB snapshot; in that case, use the group's
