@@ -22,7 +22,11 @@ use crate::store::{AppliedPosition, ReadSnapshot, StoreError};
 
 /// The number of keys per `MultiGet`. RocksDB probes their filters and blocks together, and pins at
 /// most this many values.
-const BATCH_KEYS: usize = 32;
+const MULTI_GET_KEYS: usize = 32;
+/// The number of keys whose entries in the row cache are loaded into the CPU cache together.
+const PREFETCH_KEYS: usize = 32;
+/// A Redis read prefetches only once, before its first command, and so takes more keys.
+const REDIS_PREFETCH_KEYS: usize = 4 * PREFETCH_KEYS;
 /// A value of at least this size is fetched only once per request, even if its key is repeated.
 const LARGE_VALUE_BYTES: usize = 4 * 1024;
 /// Values that no longer fit into a response are still fetched, so that the response can report
@@ -76,7 +80,8 @@ impl PointReader {
         let start = out.len();
         let result = match request.redis {
             Some(reads) => {
-                read_replies(snapshot, RowSource::Disk, (&request, reads), &mut 0, out).map(drop)
+                // A read that may block has no budget to reduce, and always completes.
+                read_replies(snapshot, RowSource::Disk, &request, reads, &mut 0, out).map(drop)
             }
             None => read_from_disk(snapshot, &self.row_cache, &request, out),
         };
@@ -115,7 +120,7 @@ impl PointReader {
         let start = out.len();
         let result = match request.redis {
             Some(reads) => {
-                self.read_redis_cached(snapshot, (request, reads), horizon, budget_bytes, out)
+                self.read_redis_cached(snapshot, request, reads, horizon, budget_bytes, out)
             }
             None => {
                 let response = ReadResponse::new(snapshot, &self.row_cache, request, out);
@@ -131,7 +136,8 @@ impl PointReader {
     fn read_redis_cached(
         &self,
         snapshot: &ReadSnapshot,
-        (request, reads): (&ReadRequest<'_>, RedisReads<'_>),
+        request: &ReadRequest<'_>,
+        reads: RedisReads<'_>,
         log_time_horizon: Option<u64>,
         budget_bytes: &mut usize,
         out: &mut Vec<u8>,
@@ -144,7 +150,7 @@ impl PointReader {
             cache.prefetch(
                 &request
                     .keys()
-                    .take(4 * BATCH_KEYS)
+                    .take(REDIS_PREFETCH_KEYS)
                     .map(hash)
                     .collect::<Vec<_>>(),
             );
@@ -153,7 +159,7 @@ impl PointReader {
             cache: &self.row_cache,
             log_time_horizon,
         };
-        read_replies(snapshot, source, (request, reads), budget_bytes, out)
+        read_replies(snapshot, source, request, reads, budget_bytes, out)
     }
 
     /// Returns true if the group serves all keys of the request, and none is locked or expires by
@@ -264,7 +270,8 @@ fn append_cached_value(
     let Some(stored) = row.map_or(Ok(None), |row| StoredValue::parse_if_live(row, clock))? else {
         return Ok(CachedRead::Absent);
     };
-    // Downtime is up to date: only a no-op entry adds any, and that counts as changing all keys.
+    // The clock lacks no downtime. Only a no-op entry adds downtime, and a read lease raises
+    // `applied_index_min` to the index of each no-op entry (see `engine/leases.rs`).
     if clock
         .at_log_time(condition.log_time_horizon)
         .has_passed(stored.expiry)
@@ -303,9 +310,9 @@ fn read_from_memory(
         .collect();
     let mut cache = row_cache.try_read();
     for (index, (key, &hash)) in request.keys().zip(&hashes).enumerate() {
-        let is_batch_start = index % BATCH_KEYS == 0;
-        if is_batch_start && let Some(cache) = &cache {
-            cache.prefetch(&hashes[index..hashes.len().min(index + BATCH_KEYS)]);
+        let is_prefetch_due = index % PREFETCH_KEYS == 0;
+        if is_prefetch_due && let Some(cache) = &cache {
+            cache.prefetch(&hashes[index..hashes.len().min(index + PREFETCH_KEYS)]);
         }
         replace_client_key(&mut row_key, key);
         let cached = cache
@@ -379,7 +386,7 @@ fn read_from_disk(
             });
             break;
         }
-        let chunk: Vec<&[u8]> = keys.by_ref().take(BATCH_KEYS).collect();
+        let chunk: Vec<&[u8]> = keys.by_ref().take(MULTI_GET_KEYS).collect();
         let to_fetch = chunk.iter().filter(|key| !large_values.contains_key(*key));
         let row_keys: Vec<Vec<u8>> = to_fetch.map(|key| [&prefix[..], key].concat()).collect();
         let mut found = if let [key] = &row_keys[..] {

@@ -42,7 +42,7 @@ enum Next {
 pub(in crate::store) fn read_replies(
     snapshot: &ReadSnapshot,
     source: RowSource<'_>,
-    (request, reads): (&ReadRequest<'_>, RedisReads<'_>),
+    request: &ReadRequest<'_>, reads: RedisReads<'_>,
     budget: &mut usize,
     out: &mut Vec<u8>,
 ) -> Result<bool, StoreError> {
