@@ -18,6 +18,7 @@ use crate::bytes::u32_at;
 use crate::command::parse_read;
 use crate::store::{
     ReadCondition, ReadSnapshot, Scrub, ScrubStep, StoreError, find_unreferenced_pages,
+    measure_live_bytes,
 };
 use crate::wal::Wal;
 
@@ -319,9 +320,10 @@ impl ReadPool {
                 group,
                 start_key,
                 bytes,
-            } => store
-                .scanner
-                .measure_live_bytes(group, &start_key, bytes, out)?,
+            } => {
+                let snapshot = store.read_snapshot(group).ok_or(StoreError::WrongShard)?;
+                measure_live_bytes(&snapshot, &start_key, bytes, out)?
+            }
             ReadRequest::LogEntries {
                 group,
                 from,

@@ -65,6 +65,7 @@ pub use redis::page_reclamation::find_unreferenced_pages;
 pub use shard::digest::IncrementalDigest;
 pub use shard::export::Export;
 pub use shard::key_range::KeyRange;
+pub use shard::live_bytes::measure_live_bytes;
 pub use shard::log_base::LogBase;
 pub use shard::merge::Deadlines;
 pub use shard::position::AppliedPosition;

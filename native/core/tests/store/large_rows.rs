@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use eraft_core::store::internals::KEYSPACE_ID_BYTES;
-use eraft_core::store::{Deadlines, Store, StoreLimits, StoreOptions};
+use eraft_core::store::{Deadlines, Store, StoreLimits, StoreOptions, measure_live_bytes};
 use rocksdb::IteratorMode;
 
 use crate::support::batches::{Batch, GROUP, LogBuilder, ScanRequest, encode_read_without_values};
@@ -41,10 +41,8 @@ fn bodies(store: &impl StoreHelpers) -> Vec<String> {
 /// Returns the live bytes and the number of keys from `first` on.
 fn measure(store: &Store, group: u32, first: &[u8]) -> (usize, u32) {
     let mut out = Vec::new();
-    store
-        .scanner
-        .measure_live_bytes(group, first, usize::MAX, &mut out)
-        .unwrap();
+    let snapshot = store.read_snapshot(group).unwrap();
+    measure_live_bytes(&snapshot, first, usize::MAX, &mut out).unwrap();
     let bytes = u64::from_le_bytes(*out.first_chunk().unwrap());
     (
         bytes as usize,

@@ -10,6 +10,7 @@ use crate::store::db::database::{Database, snapshot_options};
 use crate::store::db::keys::{
     Prefix, RowRange, data_prefix, group_prefix, is_change_log_key, successor,
 };
+use crate::store::db::large_rows::{is_reference, read_body};
 use crate::store::db::rows::{PendingRows, Rows, uncached};
 use crate::store::shard::descriptor::RangeDescriptor;
 use crate::store::txn::pinned::add_pending_rows;
@@ -213,6 +214,12 @@ impl ReadSnapshot {
     ) -> Result<Option<DBPinnableSlice<'_>>, StoreError> {
         self.database()
             .get(&[&prefix[..], key].concat(), self.disk_options())
+    }
+
+    /// Reads the body of a large row, if what is `stored` under its key is a reference.
+    pub(in crate::store) fn body_of(&self, row_key: &[u8], stored: &[u8], options: &ReadOptions) -> Result<Option<DBPinnableSlice<'_>>, StoreError> {
+        let read = || read_body(&self.database().db, row_key, options);
+        is_reference(stored).then(read).transpose()
     }
 
     /// Reads one of the group's own rows.

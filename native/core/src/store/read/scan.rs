@@ -1,11 +1,14 @@
 //! Paged range scans of one shard (one Raft `group`), in ascending or descending order. A scan
 //! either reads the current state for each page, or *pins* (keeps open) a `ReadSnapshot`, so that
 //! all its pages show the same point in time.
+//!
+//! A scan request can also ask for the group's own rows, such as its users or its event log, or for
+//! the reply of a Redis command on one collection. `read_page` tells these cases apart.
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rocksdb::{DBPinnableSlice, ReadOptions};
+use rocksdb::ReadOptions;
 
 use super::cross_shard_snapshots::CrossShardSnapshots;
 use super::read_snapshot::ReadSnapshot;
@@ -19,18 +22,13 @@ use crate::store::db::keys::{
     BACKUP_RECORD_KEY, EVENTS_KEY, IDEMPOTENCY_TOTALS_KEY, PREFIX_BYTES, USERS_KEY,
     data_row_range_between, event_row_range,
 };
-use crate::store::db::large_rows::{RowHead, is_reference, read_body};
-use crate::store::db::rows::uncached;
+use crate::store::db::large_rows::RowHead;
 use crate::store::db::value::{ClientValue, StoredValue};
 use crate::store::encode::{ScanPageHeader, ScanPageWriter, expiry_bytes};
 use crate::store::redis::query::run_query;
 use crate::store::redis::reads::read_part;
 use crate::store::shard::published::PublishedGroups;
 use crate::store::watch::pages::read_change_page;
-
-/// The limits of one `measure_live_bytes` call, which keep it to a few milliseconds.
-const ROWS_MAX: usize = 16 * 1024;
-const BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Reads ranges of keys, and of the change log, one page at a time.
 pub struct Scanner {
@@ -114,78 +112,6 @@ impl Scanner {
         let request = parse_changes(request)?;
         read_change_page(&self.published.snapshot(group)?, request, out)
     }
-
-    /// Scans the keys of the shard with id `group`, starting at the key `first`. Stops once it has
-    /// seen `target_bytes` of live (unexpired) keys and values, or reaches `ROWS_MAX` or
-    /// `BYTES_MAX`. May read from disk.
-    /// RocksDB's own estimate would also count deleted, overwritten and expired rows.
-    ///
-    /// Appends to `out` the numbers of live bytes (u64 LE, with pages) and live keys (u32 LE), and
-    /// then the last key scanned. The caller continues after that key, or splits the shard there
-    /// once it has counted enough bytes. Appends nothing if there are no keys, or if `first` is
-    /// outside the shard.
-    pub fn measure_live_bytes(
-        &self,
-        group: u32,
-        first: &[u8],
-        target_bytes: usize,
-        out: &mut Vec<u8>,
-    ) -> Result<(), StoreError> {
-        let snapshot = self.published.snapshot(group)?;
-        let descriptor = snapshot.descriptor();
-        if !descriptor.key_range.contains(first) {
-            return Ok(());
-        }
-        let keyspace = descriptor.data_keyspace.id();
-        let range = data_row_range_between(keyspace, first, &descriptor.key_range.end);
-        let mut rows = snapshot
-            .rows(range, uncached(), /* reverse */ false)
-            .without_bodies();
-        let (mut scanned_bytes, mut live_bytes, mut last_key) = (0, 0, Vec::new());
-        let mut live_keys = 0u32;
-        // Expiry is judged by the timestamp of the last applied log entry.
-        let now = snapshot.applied().clock();
-        for _ in 0..ROWS_MAX {
-            let Some((key, raw_value)) = rows.next_row()? else {
-                break;
-            };
-            // Without its prefix, the RocksDB key is the client's key.
-            key[PREFIX_BYTES..].clone_into(&mut last_key);
-            let head = RowHead::of(raw_value);
-            if let Some(stored) = StoredValue::parse_if_live(head.bytes, now)? {
-                live_bytes += last_key.len() + stored.bytes.len() + head.omitted_bytes;
-                if stored.is_collection() {
-                    let body = body_of(&snapshot, key, raw_value, snapshot.uncached_options())?;
-                    let header = StoredValue::parse(body.as_deref().unwrap_or(raw_value))?.bytes;
-                    scanned_bytes += head.omitted_bytes;
-                    live_bytes =
-                        live_bytes.saturating_add(eraft_redis::page_bytes(header) as usize);
-                }
-                live_keys += 1;
-            }
-            scanned_bytes += key.len() + raw_value.len();
-            if live_bytes >= target_bytes || scanned_bytes >= BYTES_MAX {
-                break;
-            }
-        }
-        if scanned_bytes > 0 {
-            out.extend_from_slice(&(live_bytes as u64).to_le_bytes());
-            out.extend_from_slice(&live_keys.to_le_bytes());
-            out.extend_from_slice(&last_key);
-        }
-        Ok(())
-    }
-}
-
-/// Reads the body of a row, if what is `stored` under its key is a reference.
-fn body_of<'s>(
-    snapshot: &'s ReadSnapshot,
-    row_key: &[u8],
-    stored: &[u8],
-    options: &ReadOptions,
-) -> Result<Option<DBPinnableSlice<'s>>, StoreError> {
-    let read = || read_body(&snapshot.database().db, row_key, options);
-    is_reference(stored).then(read).transpose()
 }
 
 /// Reads the whole event log, whose size is bounded. Each value begins with its event's id.
@@ -271,7 +197,7 @@ fn read_entries(
         let key = &row_key[PREFIX_BYTES..];
         let body = match request.keys_only || page.count() == request.limit {
             true => None,
-            false => body_of(snapshot, row_key, row, snapshot.disk_options())?,
+            false => snapshot.body_of(row_key, row, snapshot.disk_options())?,
         };
         let stored = body.as_deref().map_or(Ok(stored), StoredValue::parse)?;
         let reply;

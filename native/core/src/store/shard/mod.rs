@@ -6,6 +6,7 @@ pub(super) mod digest;
 pub(super) mod export;
 pub(super) mod group_state;
 pub(super) mod key_range;
+pub(super) mod live_bytes;
 pub(super) mod log_base;
 pub(super) mod merge;
 pub(super) mod position;
