@@ -97,6 +97,7 @@ pub struct Store {
     row_cache: Arc<RowCache>,
     deletion_sample: Arc<Mutex<DeletionSample>>,
     limits: StoreLimits,
+    /// The limit on the `PageBuffer`s of all groups together (see `StoreOptions::cache_bytes`).
     page_cache_bytes: usize,
     compactions_stopped: Once,
 }
@@ -391,15 +392,15 @@ impl Store {
     /// write.
     /// Claim:   a snapshot from `read_snapshot` contains all commands up to its revision, and no
     ///          others.
-    /// Why:     each write consumes one RocksDB sequence number, so `visible_from`, the number at
-    ///          which the batch becomes visible, is known in advance. `pending_write` announces it
-    ///          with the new revisions until they are published. A snapshot that has reached
-    ///          `visible_from` contains the whole batch, and takes its revision from
+    /// Why:     each put or deletion consumes one RocksDB sequence number, so `visible_from`, the
+    ///          number at which the batch becomes visible, is known in advance. `pending_write`
+    ///          announces it with the new revisions until they are published. A snapshot that has
+    ///          reached `visible_from` contains the whole batch, and takes its revision from
     ///          `pending_write`. Any other snapshot contains none of the batch.
     /// Assumes: RocksDB makes a batch visible atomically. All apply batches are written here, one
     ///          write at a time. Snapshots are taken under the `published` lock.
     /// Tested:  the assertion below; `tests/store/concurrent.rs`, read snapshots during writes.
-    fn write_to_rocksdb(&self, writer: &mut Writer, no_slowdown: bool) -> Result<(), StoreError> {
+    fn write_to_rocksdb(&self, writer: &Writer, no_slowdown: bool) -> Result<(), StoreError> {
         let (closed, batch) = (&writer.closed_batches, &writer.write_batch);
         let replaced_rows = self.database.replaced_large_rows(batch, no_slowdown);
         let encoded = batch.finish(replaced_rows.iter().copied());
@@ -432,6 +433,13 @@ impl Store {
             .fetch_or(adds_rows, Ordering::Relaxed);
         self.row_cache
             .refresh(batch.put_data_rows(), visible_from, adds_rows);
+        self.count_write(writer, &replaced_rows);
+        Ok(())
+    }
+
+    /// Reports a finished write to the flusher and the reclaimer, which schedule their work by it.
+    fn count_write(&self, writer: &Writer, replaced_rows: &BTreeSet<&[u8]>) {
+        let (closed, batch) = (&writer.closed_batches, &writer.write_batch);
         for timers in closed.iter().map(|closed| closed.timers.writes()) {
             let deleted = timers
                 .iter()
@@ -447,7 +455,6 @@ impl Store {
             obsolete.for_each(|key| sample.add(key));
         }
         self.flusher.count_write(batch);
-        Ok(())
     }
 
     /// Writes rows that do not come from the log, and flushes them. RocksDB's WAL is off, so only a
@@ -878,7 +885,7 @@ impl Store {
         });
     }
 
-    /// Reads all rows of all groups, up to the first error.
+    /// Returns true if every row of every group can be read, and `verify_files` finds no damage.
     pub fn is_readable(&self) -> bool {
         let mut exports = self.groups().into_iter().filter_map(|id| self.export(id));
         exports.all(|mut export| export.visit_rows(&mut |_, _| false).is_ok())
@@ -913,6 +920,8 @@ impl Store {
     pub fn is_discarded(&self, group: u32) -> bool {
         self.published.lock().discarded.contains(&group)
     }
+
+    // Testing.
 
     /// Lets `native/fuzz` read and forge rows.
     #[doc(hidden)]

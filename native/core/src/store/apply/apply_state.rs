@@ -22,7 +22,7 @@ use crate::store::redis::absent_keys::AbsentKeys;
 use crate::store::redis::page_buffer::PageBuffer;
 use crate::store::shard::descriptor::RangeDescriptor;
 use crate::store::shard::group_state::put_group_state;
-use crate::store::shard::published::PublishedGroups;
+use crate::store::shard::published::{PublishedGroups, WrittenGroup};
 use crate::store::shard::split::{SplitOff, plan_split, put_split_child};
 use crate::store::txn::lock_table::TxnLocks;
 use crate::store::watch::change_log::{ChangeLog, ChangeLogHead};
@@ -241,8 +241,12 @@ impl ClosedBatch {
         batch.add_overlay(&timer_prefix(old.data_keyspace.id()), &self.timers);
     }
 
-    pub fn state_after_write(&self) -> (u32, Arc<RangeDescriptor>, AppliedPosition) {
-        (self.group, self.descriptor.clone(), self.applied)
+    pub fn state_after_write(&self) -> WrittenGroup {
+        WrittenGroup {
+            group: self.group,
+            descriptor: self.descriptor.clone(),
+            applied: self.applied,
+        }
     }
 }
 

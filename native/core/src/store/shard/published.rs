@@ -75,10 +75,10 @@ impl PublishedGroups {
         // state after that write.
         let pending = published.pending_write.as_ref();
         let visible_write = pending.filter(|pending| sequence_number >= pending.visible_from);
-        let written =
-            visible_write.and_then(|write| write.groups.iter().find(|(id, ..)| *id == group));
+        let written = visible_write
+            .and_then(|write| write.groups.iter().find(|written| written.group == group));
         let (descriptor, applied) = match written {
-            Some((_, descriptor, applied)) => (descriptor.clone(), *applied),
+            Some(written) => (written.descriptor.clone(), written.applied),
             None => {
                 let state = published.group_with_state(group);
                 let state = state.ok_or(StoreError::WrongShard)?;
@@ -113,8 +113,14 @@ pub(in crate::store) struct PublishedState {
 pub(in crate::store) struct PendingWrite {
     /// The lowest RocksDB sequence number at which a snapshot contains the write.
     pub visible_from: u64,
-    /// The id of each affected group, with its state after the write.
-    pub groups: Vec<(u32, Arc<RangeDescriptor>, AppliedPosition)>,
+    pub groups: Vec<WrittenGroup>,
+}
+
+/// A group's state after a write.
+pub(in crate::store) struct WrittenGroup {
+    pub group: u32,
+    pub descriptor: Arc<RangeDescriptor>,
+    pub applied: AppliedPosition,
 }
 
 #[derive(Clone, Default)]
@@ -167,7 +173,7 @@ impl PublishedState {
         Ok(published)
     }
 
-    /// Switches readers to a flushed state of the group, and discards the rows of its old state.
+    /// Switches readers to a flushed state of the group, and orphans the rows of its old state.
     pub fn install(
         &mut self,
         group: u32,
@@ -183,11 +189,11 @@ impl PublishedState {
             flushed_index: applied.index,
         };
         if let Some(replaced) = self.groups.insert(group, published_group) {
-            self.discard_group_rows(&replaced.descriptor);
+            self.orphan_group_rows(&replaced.descriptor);
         }
     }
 
-    /// Replaces the group with its tombstone, which must be flushed, and discards its rows.
+    /// Replaces the group with its tombstone, which must be flushed, and orphans its rows.
     pub fn remove(&mut self, group: u32, tombstone: Tombstone) {
         self.discarded.remove(&group);
         self.tombstones.insert(group, tombstone);
@@ -195,7 +201,7 @@ impl PublishedState {
         // If a split has just created this group, it must no longer be reported as new.
         self.split_children.retain(|child| child.group != group);
         if let Some(published_group) = self.groups.remove(&group) {
-            self.discard_group_rows(&published_group.descriptor);
+            self.orphan_group_rows(&published_group.descriptor);
         }
     }
 
@@ -233,11 +239,12 @@ impl PublishedState {
 
     /// Publishes the effects of a group's log entries after they have been written to RocksDB.
     /// `split_off` is set if they end with a shard split.
-    pub fn on_batch_written(
-        &mut self,
-        (group, descriptor, applied): (u32, Arc<RangeDescriptor>, AppliedPosition),
-        split_off: Option<SplitOff>,
-    ) {
+    pub fn on_batch_written(&mut self, written: WrittenGroup, split_off: Option<SplitOff>) {
+        let WrittenGroup {
+            group,
+            descriptor,
+            applied,
+        } = written;
         let published_group = self.groups.entry(group).or_default();
         let previous = published_group.applied;
         debug_invariant!(
@@ -248,7 +255,8 @@ impl PublishedState {
             applied.revision >= previous.revision && applied.time >= previous.time,
             "revisions and log time must not decrease"
         );
-        (published_group.descriptor, published_group.applied) = (descriptor, applied);
+        published_group.descriptor = descriptor;
+        published_group.applied = applied;
         self.unflushed_groups.insert(group);
         match split_off {
             None => {}
@@ -256,7 +264,7 @@ impl PublishedState {
             // snapshot, or has removed its replica. So the rows that were split off are not needed.
             Some(SplitOff::Discarded(keyspace, ranges)) => {
                 for rows in ranges {
-                    self.discard_rows(&keyspace, rows, /* is_durably_orphaned */ false);
+                    self.orphan_rows(&keyspace, rows, /* is_durably_orphaned */ false);
                 }
             }
             Some(SplitOff::NewGroup(descriptor, child)) => {
@@ -276,7 +284,7 @@ impl PublishedState {
     /// keyspace, the whole keyspace is deleted. `is_durably_orphaned` is true if the write by
     /// which the group gave up the rows is flushed to disk. Until then, a crash could undo that
     /// write.
-    fn discard_rows(&mut self, keyspace: &Keyspace, rows: RowRange, is_durably_orphaned: bool) {
+    fn orphan_rows(&mut self, keyspace: &Keyspace, rows: RowRange, is_durably_orphaned: bool) {
         let mut groups = self.groups.values();
         let is_shared =
             groups.any(|published_group| published_group.descriptor.uses_keyspace(keyspace));
@@ -290,12 +298,12 @@ impl PublishedState {
 
     /// Schedules the deletion of all rows of a group that was removed, or replaced by a snapshot.
     /// The removal or replacement must already be flushed to disk.
-    fn discard_group_rows(&mut self, descriptor: &RangeDescriptor) {
+    fn orphan_group_rows(&mut self, descriptor: &RangeDescriptor) {
         let [group_rows, client_rows @ ..] = descriptor.row_ranges();
         let is_durably_orphaned = true;
-        self.discard_rows(&descriptor.group_keyspace, group_rows, is_durably_orphaned);
+        self.orphan_rows(&descriptor.group_keyspace, group_rows, is_durably_orphaned);
         for rows in client_rows {
-            self.discard_rows(&descriptor.data_keyspace, rows, is_durably_orphaned);
+            self.orphan_rows(&descriptor.data_keyspace, rows, is_durably_orphaned);
         }
     }
 }
