@@ -31,6 +31,54 @@ pub enum Deadlines {
     Remaining,
 }
 
+/// The clocks from which the merged group continues.
+struct MergedClocks {
+    applied: AppliedPosition,
+    /// The latest Unix time of any shard. It is assumed for a shard that has none.
+    latest_unix_time: Option<u64>,
+}
+
+impl MergedClocks {
+    fn new(
+        published: &PublishedGroups,
+        has_ttls: impl Fn(u32) -> bool,
+        deadlines: Deadlines,
+    ) -> MergedClocks {
+        let groups = published.groups();
+        let applied = groups.iter().map(|group| published.applied(*group));
+        let mut applied = applied
+            .reduce(AppliedPosition::max_with)
+            .unwrap_or_default();
+        // The merged group starts at the earliest Unix time of any shard with TTLs, and its first
+        // leader adds the time since then as downtime. Without a Unix time, it adds none.
+        let latest_unix_time = applied.real_time.unix_time;
+        let with_ttls = groups.iter().filter(|group| has_ttls(**group));
+        let unix_times =
+            with_ttls.filter_map(|group| published.applied(*group).real_time.unix_time);
+        applied.real_time.unix_time = match deadlines {
+            Deadlines::Absolute => unix_times.min().or(latest_unix_time),
+            Deadlines::Remaining => None,
+        };
+        MergedClocks {
+            applied,
+            latest_unix_time,
+        }
+    }
+
+    /// Returns what to add to the TTL times of a shard whose last record is at `position`.
+    fn ttl_shift_ms(&self, position: AppliedPosition) -> u64 {
+        // If the shard's Unix time is later than the merged one, its TTLs have already run for the
+        // difference, which the first leader will count again as downtime.
+        let counted_ms = position
+            .real_time
+            .unix_time
+            .or(self.latest_unix_time)
+            .zip(self.applied.real_time.unix_time)
+            .map_or(0, |(own, merged)| own.saturating_sub(merged));
+        self.applied.clock().ttl_time() - position.clock().ttl_time() + counted_ms
+    }
+}
+
 /// Each shard measures expiry by its own clocks, and the merged group continues from the latest
 /// of them. This moves the expiry times of a shard's keys and locks to the merged clocks. Only
 /// keys for which `owns_key` is true are changed.
@@ -130,19 +178,7 @@ pub(in crate::store) fn merge_rows(
     deadlines: Deadlines,
 ) -> Result<AppliedPosition, StoreError> {
     let groups = published.groups();
-    let applied = groups.iter().map(|group| published.applied(*group));
-    let mut applied = applied
-        .reduce(AppliedPosition::max_with)
-        .unwrap_or_default();
-    // The merged group starts at the earliest Unix time of any shard with TTLs, and its first
-    // leader credits the time since then. Without a Unix time, it credits nothing.
-    let latest_unix_time = applied.real_time.unix_time;
-    let with_ttls = groups.iter().filter(|group| has_ttls(**group));
-    let unix_times = with_ttls.filter_map(|group| published.applied(*group).real_time.unix_time);
-    applied.real_time.unix_time = match deadlines {
-        Deadlines::Absolute => unix_times.min().or(latest_unix_time),
-        Deadlines::Remaining => None,
-    };
+    let clocks = MergedClocks::new(published, has_ttls, deadlines);
     let shards = shards_in_order(published);
     for (index, (shard, key_range)) in shards.iter().enumerate() {
         // The loaded state of a shard may predate one of its splits. Its range then still
@@ -160,15 +196,8 @@ pub(in crate::store) fn merge_rows(
         // Finish the cross-shard transactions that have locked this shard's keys.
         resolve_txn_locks_offline(database, published, *shard, owns_key)?;
         let position = published.applied(*shard);
-        // A shard whose last record is later has already counted a part of that credit.
-        let counted_ms = position
-            .real_time
-            .unix_time
-            .or(latest_unix_time)
-            .zip(applied.real_time.unix_time)
-            .map_or(0, |(own, merged)| own.saturating_sub(merged));
-        let ttl_shift_ms = applied.clock().ttl_time() - position.clock().ttl_time() + counted_ms;
-        let lock_shift_ms = applied.time - position.time;
+        let ttl_shift_ms = clocks.ttl_shift_ms(position);
+        let lock_shift_ms = clocks.applied.time - position.time;
         let snapshot = published.snapshot(*shard)?;
         rebase_expiry_times(database, &snapshot, ttl_shift_ms, lock_shift_ms, owns_key)?;
         rebase_idempotency_keys(database, &snapshot, ttl_shift_ms)?;
@@ -182,5 +211,5 @@ pub(in crate::store) fn merge_rows(
         batch.delete(&METADATA_PREFIX, &log_base_key(other));
     }
     database.write_rows(&mut batch)?;
-    Ok(applied)
+    Ok(clocks.applied)
 }
