@@ -29,14 +29,15 @@ use crate::store::db::keys::{PREFIX_BYTES, tagged_row_range};
 const ROW_TAG: u8 = b'a';
 /// About twice as many keys as one transaction can watch.
 const KEYS_MAX: usize = 32_768;
-const DIGEST_MASK: KeyId = (1 << 96) - 1;
+const DIGEST_BITS: u32 = 96;
+const DIGEST_MASK: KeyId = (1 << DIGEST_BITS) - 1;
 
 /// A key's CRC-32C, followed by 96 bits of its SHA-256. The first part rules out most written keys
 /// cheaply, and the second keeps a user from making up a key that stands for another user's.
 type KeyId = u128;
 
 fn id_prefix(key: &[u8]) -> KeyId {
-    KeyId::from(crc32c::crc32c(key)) << 96
+    KeyId::from(crc32c::crc32c(key)) << DIGEST_BITS
 }
 
 fn id_of(key: &[u8]) -> KeyId {

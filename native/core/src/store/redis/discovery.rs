@@ -16,7 +16,10 @@ use crate::command::{Action, Commands};
 
 /// Entries beyond this size are left to the next execution.
 const REPORT_BYTES_MAX: usize = 512 * 1024;
-const USED_KEYS_BYTES_MAX: usize = 512 * 1024;
+/// More used keys would not fit into a report.
+const USED_KEYS_BYTES_MAX: usize = REPORT_BYTES_MAX;
+/// Spare capacity of the list of used keys, so that it does not grow in many small steps.
+const USED_KEYS_SPARE_BYTES: usize = 512;
 const ENTRY_HEADER_BYTES: usize = 7;
 
 #[derive(Default)]
@@ -29,12 +32,13 @@ pub(in crate::store) struct Discovery {
 }
 
 impl Discovery {
-    /// Skips a repetition of the last key. The cheap test also skips a suffix of it, which at worst
-    /// costs another execution: a shard that lacks the key reports it as missing.
+    /// Records a used key, unless the list already ends with its bytes. This cheap test for a
+    /// repetition also skips a key that is a suffix of the previous key. At worst, that costs
+    /// another execution, in which a shard that lacks the skipped key reports it as missing.
     #[inline]
     pub fn add_used(&mut self, key: &[u8]) {
         if self.used_keys.len() < USED_KEYS_BYTES_MAX && !self.used_keys.ends_with(key) {
-            self.used_keys.reserve(512);
+            self.used_keys.reserve(USED_KEYS_SPARE_BYTES);
             self.used_keys
                 .extend_from_slice(&(key.len() as u32).to_le_bytes());
             self.used_keys.extend_from_slice(key);

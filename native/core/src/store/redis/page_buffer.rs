@@ -25,6 +25,10 @@ use crate::store::keyed_hash::ProcessHasher;
 
 /// The estimated memory of a buffered page, without its contents and its two copies of the key.
 pub(super) const SLOT_OVERHEAD_BYTES: usize = 192;
+/// Enough for what a page's row key adds to a client's key: the prefix, an end mark and a number.
+const ROW_KEY_OVERHEAD_BYTES: usize = 16;
+/// A page's capacity grows in steps of this size. Doubling it would waste a third of the cache.
+const CAPACITY_STEP_BYTES: usize = 128;
 
 /// Identifies a page in the buffer, until the apply batch is closed.
 #[derive(Clone, Copy)]
@@ -115,7 +119,7 @@ impl PageBuffer {
             .entry(id)
             .and_modify(|slot| self.pages[slot.0].is_referenced = true);
         *entry.or_insert_with(|| {
-            let mut row_key = Vec::with_capacity(key.len() + 16);
+            let mut row_key = Vec::with_capacity(key.len() + ROW_KEY_OVERHEAD_BYTES);
             row_key.extend(page_prefix(keyspace));
             push_page_key(&mut row_key, key, number);
             self.added_bytes += SLOT_OVERHEAD_BYTES + 2 * row_key.len();
@@ -342,8 +346,8 @@ pub(in crate::store) fn splice(page: &mut Vec<u8>, range: Range<usize>, bytes: &
     let (old_length, end) = (page.len(), range.start + bytes.len());
     if end != range.end {
         let length = old_length - range.len() + bytes.len();
-        // Doubling the capacity would waste a third of the cache.
-        page.reserve_exact(length.next_multiple_of(128).saturating_sub(old_length));
+        let capacity = length.next_multiple_of(CAPACITY_STEP_BYTES);
+        page.reserve_exact(capacity.saturating_sub(old_length));
         page.resize(length.max(old_length), 0);
         page.copy_within(range.end..old_length, end);
         page.truncate(length);

@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 
 use eraft_redis::{child_pages, next_page, page_bytes, root_children};
 
-use super::page_hint::{HINT_WALKS_MAX, PageWalk, Walk, WalkKind, decode_walks, general_walks};
+use super::page_hint::{
+    HINT_WALKS_MAX, PageWalk, WHOLE_BYTES_MAX, Walk, WalkKind, decode_walks, general_walks,
+};
 use crate::store::StoreError;
 use crate::store::apply::staged_data::StagedData;
 use crate::store::txn::payload::{Content, ITEMS_BYTES_MAX, TxnItem};
@@ -18,9 +20,8 @@ const FREE_VISITS: usize = 1024;
 const VISITS_PER_SENT_PAGE: usize = 8;
 /// The limit on pending walks plus sent pages, so that a fetch request fits into a command.
 const STATE_WALKS_MAX: usize = 3 * HINT_WALKS_MAX;
-/// The largest collection that `Walk::Whole` sends. That walk replaces all others, so all of its
-/// pages must fit into the coordinator's read set.
-const WHOLE_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The limit on the walks that a hint expands to. It leaves space in the state for sent pages.
+const INITIAL_WALKS_MAX: usize = 2 * HINT_WALKS_MAX;
 
 pub(in crate::store) struct PageReader<'k> {
     key: &'k [u8],
@@ -34,14 +35,16 @@ impl<'k> PageReader<'k> {
     pub fn start(key: &'k [u8], header: &[u8], hint: &[u8]) -> PageReader<'k> {
         let roots = root_children(header);
         let mut pending = Vec::new();
-        for hinted in decode_walks(hint).chain(general_walks(0, 0)) {
+        for hinted in decode_walks(hint).chain(general_walks(
+            /* failures */ 0, /* read_bytes */ 0,
+        )) {
             let from_roots = |kind, leaf_bytes| {
                 roots
                     .iter()
                     .flat_map(move |children| walk_below(children, kind, leaf_bytes))
             };
             match hinted {
-                _ if pending.len() > 2 * HINT_WALKS_MAX => break,
+                _ if pending.len() > INITIAL_WALKS_MAX => break,
                 Walk::Edges { leaf_bytes, .. } => {
                     pending.extend(from_roots(WalkKind::Forward, leaf_bytes));
                     pending.extend(from_roots(WalkKind::Backward, leaf_bytes));

@@ -29,6 +29,9 @@ const SEARCH_COST_MAX: usize = 4 * 1024 * 1024;
 const KEY_COST: usize = 4 * 1024;
 /// The fixed cost of finding or deleting a page.
 const PAGE_COST: usize = 512;
+/// For each page that it finds, a search counts the key this many times. Deleting a page is charged
+/// by the length of its key too, so a batch with long keys must name fewer pages.
+const KEY_LENGTH_WEIGHT: usize = 8;
 
 fn first_unreferenced_page(stored: Option<StoredValue<'_>>) -> u64 {
     let header = stored.filter(StoredValue::is_collection);
@@ -111,7 +114,7 @@ pub fn find_unreferenced_pages(
             && (numbers.is_empty() || cost + found_bytes < SEARCH_COST_MAX)
         {
             numbers.extend(u64::from_be_bytes(*number).to_le_bytes());
-            cost += PAGE_COST + 8 * key.len(); // keeps a batch with long keys small
+            cost += PAGE_COST + KEY_LENGTH_WEIGHT * key.len();
             found_bytes += row.len() + RowHead::of(page).row_bytes();
             rows.next();
         }

@@ -9,9 +9,11 @@ use crate::bytes::list_items;
 use crate::store::StoreError;
 use crate::store::read::read_snapshot::ReadSnapshot;
 
+/// The most words of a query, including the name of the command. Further words are ignored.
 const WORDS_MAX: usize = 8;
 /// Bounds the time and memory of one query.
 const COST_MAX: usize = 64 * 1024 * 1024;
+/// A result is one entry of a `ScanPage`, so it must stay below the size limit of a response.
 const RESULT_BYTES_MAX: usize = 3 * 1024 * 1024;
 
 // The tags of a query's result.

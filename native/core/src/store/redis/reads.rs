@@ -14,7 +14,8 @@ use crate::store::read::read_snapshot::ReadSnapshot;
 
 /// No further command starts once a call has reached this cost, in the unit of `apply/cost.rs`.
 const CALL_COST_TARGET: usize = 1024 * 1024;
-/// The same for the replies. They become a string, which V8 allocates slowly from 128 KiB.
+/// No further command starts once the replies have this size. They become one JavaScript string,
+/// and V8 is slow to allocate a string of 128 KiB or more.
 const CALL_REPLY_BYTES_TARGET: usize = 96 * 1024;
 /// The cost limit of a call on a thread that must not block: a millisecond or two.
 const NONBLOCKING_COST_MAX: usize = 2 * CALL_COST_TARGET;
@@ -22,18 +23,19 @@ const NONBLOCKING_COST_MAX: usize = 2 * CALL_COST_TARGET;
 const WHOLE_LISTING_BYTES: usize = 1024 * 1024;
 const PART_BYTES: usize = 256 * 1024;
 const RESULT_HEADER_BYTES: usize = 18;
-/// Leaves room for the other fields of a `ReadResult` or `ScanPage`.
-const RESULT_BYTES_MAX: usize = REPLY_BYTES_MAX - KEY_BYTES_MAX - 256;
+/// An upper bound on the other fields of a `ReadResult` or `ScanPage`, without its key.
+const ENVELOPE_BYTES: usize = 256;
+const RESULT_BYTES_MAX: usize = REPLY_BYTES_MAX - KEY_BYTES_MAX - ENVELOPE_BYTES;
 
 /// What the first unanswered command needs.
 #[derive(Clone, Copy)]
 enum Next {
-    /// Only another call, if there is such a command.
+    /// Nothing but another call. Also used when all commands are answered.
     Continue,
-    Parts {
-        next_item: u32,
-    },
+    /// A scan, which reads its reply in parts (see `read_part`).
+    Parts { next_item: u32 },
     HigherCostLimit,
+    /// Execution through the Raft log.
     Log,
 }
 
@@ -206,7 +208,11 @@ impl<'c> Call<'c> {
         self.keys.cost.min(self.keys.cost_max)
     }
 
-    /// Fills in the result's header (see `ReadResult` in `proto/command.fbs`).
+    /// Fills in the result's header. `ReadResult` in `proto/command.fbs` defines the tags.
+    ///
+    /// ```text
+    /// | completed u32 | error replies u32 | cost u32 | next item u32 | overdue u8 | tag u8 |
+    /// ```
     fn finish(self, next: Next) {
         let (tag, next_item) = match next {
             Next::Continue => (0, 0),

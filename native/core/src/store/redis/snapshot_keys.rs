@@ -11,6 +11,12 @@ use crate::store::db::row_cache::RowCache;
 use crate::store::db::value::StoredValue;
 use crate::store::read::read_snapshot::ReadSnapshot;
 
+/// The distance between the results of `random_seed`. It is large, so that requests with nearby
+/// seeds do not repeat each other's results.
+const SEED_STEP: u64 = 1 << 40;
+/// Holds most row keys without growing.
+const ROW_KEY_CAPACITY: usize = 64;
+
 /// Where rows are read from.
 #[derive(Clone, Copy)]
 pub(in crate::store) enum RowSource<'s> {
@@ -38,7 +44,7 @@ pub(super) enum Interruption {
     /// `RowSource::Memory` lacks a row, or a key expires by its horizon.
     Miss,
     OverBudget,
-    /// It uses a key of another shard or a locked one, lists keys, calls TIME, or writes.
+    /// The command uses a locked key or a key of another shard, lists keys, calls TIME, or writes.
     NeedsLog,
     Failed(StoreError),
 }
@@ -79,7 +85,7 @@ impl<'s> SnapshotKeys<'s> {
             cost_max,
             interruption: None,
             has_read_overdue_key: false,
-            row_key: Vec::with_capacity(64),
+            row_key: Vec::with_capacity(ROW_KEY_CAPACITY),
             row: Vec::new(),
         }
     }
@@ -200,6 +206,7 @@ impl KeyAccess for SnapshotKeys<'_> {
 
     fn page(&mut self, key: &[u8], number: u64) -> RedisResult<&[u8]> {
         self.load(key, Some(number))?;
+        // The same cost as in the log (see `RedisExecutor::page`).
         self.charge(PAGE_COST + 2 * key.len() + self.row.len() / 2)?;
         Ok(&self.row)
     }
@@ -226,7 +233,7 @@ impl KeyAccess for SnapshotKeys<'_> {
     }
 
     fn random_seed(&mut self) -> u64 {
-        self.seed = self.seed.wrapping_add(1 << 40);
+        self.seed = self.seed.wrapping_add(SEED_STEP);
         self.seed
     }
 
