@@ -18,6 +18,7 @@ use eraft_redis::{
 };
 use sha2::{Digest, Sha256};
 
+use super::acl_scope::AclScope;
 use super::discovery::Discovery;
 use super::imported_pages::ImportedPages;
 use super::page_buffer::{PageSlot, SLOT_OVERHEAD_BYTES};
@@ -25,7 +26,7 @@ use super::payload::{called_script, redis_commands};
 use super::script_clock::ScriptClock;
 use super::scripts::{CalledScripts, DiscountedScripts};
 use crate::bytes::{list_items, put_u32, u64_at};
-use crate::command::limits::REDIS_BYTES_MAX;
+use crate::command::limits::{DELETE_RANGE_KEYS_MAX, REDIS_BYTES_MAX};
 use crate::command::{Action, BlockingLocks, Command, Commands, RedisRequest};
 use crate::store::StoreError;
 use crate::store::apply::cost::RANGE_SCANS_MAX;
@@ -38,18 +39,12 @@ use crate::store::shard::key_range::prefix_end;
 use crate::store::txn::cross_shard::KeyOwnership;
 use crate::store::watch::change_log::{ChangeCapture, ChangeKind};
 
-const TOO_MANY_KEYS: RedisError = RedisError::Abort(
-    "ERR in a script or MULTI, FLUSHDB, FLUSHALL, KEYS, SCAN and DBSIZE have a limit of 100,000 keys; nothing was changed. Run the command on its own",
-);
-
 /// The fixed cost of reading or writing a key.
 pub(in crate::store) const KEY_COST: usize = 256;
 /// The fixed cost of reading or writing a page of a collection.
 pub(in crate::store) const PAGE_COST: usize = 128;
 /// The fixed cost of publishing a pub/sub message, expressed in bytes.
 const MESSAGE_COST: usize = 1024;
-/// The limit on prefixes in an `AclScope`. Further prefixes are ignored.
-const PREFIXES_MAX: usize = 64;
 /// The increment of the generator SplitMix64.
 const SEED_INCREMENT: u64 = 0x9e37_79b9_7f4a_7c15;
 /// The memory of an edit of a page, in the undo list and the change log, without its data.
@@ -58,39 +53,31 @@ const EDIT_BYTES: usize = 96;
 const TYPICAL_COMMAND_COST: usize = 8 * 1024;
 /// A little more than the cost of a job queue's script.
 const TYPICAL_SCRIPT_COST: usize = 128 * 1024;
+/// A script that may not add data can still overwrite this much in place, and announce a change
+/// with a message of this size. Libraries do that to renew and release their locks.
+const OVERWRITE_BYTES_MAX: usize = 1024;
+/// Holds the replies of most requests without growing.
+const REPLIES_CAPACITY: usize = 256;
+
+const TOO_MANY_KEYS: RedisError = RedisError::Abort(
+    "ERR in a script or MULTI, FLUSHDB, FLUSHALL, KEYS, SCAN and DBSIZE have a limit of 100,000 keys; nothing was changed. Run the command on its own",
+);
 
 const CROSS_SHARD_LISTING: RedisError = RedisError::Abort(
     "CROSSSLOT KEYS, SCAN, DBSIZE and FLUSHALL reach only one shard within a script or transaction, and these keys are in several; nothing was changed. Send that command by itself",
 );
 
-const FORBIDDEN: RedisError = RedisError::Abort(
-    "NOPERM the script or transaction reaches for a key or channel beyond the rights of this user; nothing was changed",
-);
-
 const DISK_FULL: RedisError = RedisError::Abort(
     "OOM the request adds data, but too few nodes have disk space; nothing was changed. Delete keys, or enlarge the disks (ERAFT_DISK_FULL)",
 );
-/// A script that may not add data can still overwrite this much in place, and announce a change
-/// with a message of this size. Libraries do that to renew and release their locks.
-const OVERWRITE_BYTES_MAX: usize = 1024;
 
 const REPLIES_TOO_LARGE: &str =
     "ERR the reply would be larger than 8 MiB; nothing was changed. Ask for less";
 
-/// An encoded list of the key prefixes that a request may use. `None` allows every key.
-#[derive(Clone, Copy)]
-pub(in crate::store) struct AclScope<'c>(pub Option<&'c [u8]>);
-
-impl AclScope<'_> {
-    pub fn check(self, key: &[u8]) -> RedisResult<()> {
-        let is_within = |list| {
-            list_items(list)
-                .take(PREFIXES_MAX)
-                .any(|prefix| key.starts_with(prefix))
-        };
-        self.0.is_none_or(is_within).then_some(()).ok_or(FORBIDDEN)
-    }
-}
+// The error messages of this file state these limits.
+const _: () = assert!(
+    DELETE_RANGE_KEYS_MAX == 100_000 && RANGE_SCANS_MAX == 64 && REDIS_BYTES_MAX == 8 << 20
+);
 
 /// Gives `eraft_redis` access to the keys, and enforces ACL scopes and the cost budget.
 pub(in crate::store) struct RedisExecutor<'b, 'a> {
@@ -116,6 +103,7 @@ pub(in crate::store) struct RedisExecutor<'b, 'a> {
     /// or replicas would diverge (safety rule 6 in docs/internals/safety-rules.md). The log entry
     /// is executed again, or the group stops applying its log.
     store_error: Option<StoreError>,
+    /// True if the request has run FLUSHDB or FLUSHALL.
     has_flushed: bool,
     /// True if the current Redis command must not make the data larger.
     is_growth_refused: bool,
@@ -267,14 +255,16 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
                 self.discovery.add_used(key);
             }
         } else if self.discovery.add_missing(key) {
+            // The key is copied twice: into `discovery`, and into the overlay.
             self.data.budget.charge(2 * key.len());
             self.data.budget.retain(KEY_COST + 2 * key.len());
             self.data.overlay.delete(key, self.revision);
         }
     }
 
-    /// Aborts the request if it may not replace `old_bytes` with `new_bytes`. That depends only on
-    /// the log and the data, never on this replica's disk.
+    /// Aborts the request if it may not replace `old_bytes` with `new_bytes`. `old_bytes` is `None`
+    /// if there is nothing to replace. The result depends only on the log and the data, never on
+    /// this replica's disk.
     fn check_growth(&self, old_bytes: Option<usize>, new_bytes: usize) -> RedisResult<()> {
         let fits = old_bytes.is_some_and(|old| new_bytes <= old.min(OVERWRITE_BYTES_MAX));
         (fits || !self.is_growth_refused)
@@ -311,9 +301,9 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
         page.ok_or(RedisError::PageMissing)
     }
 
-    /// The revision distinguishes the requests of one shard, and the commands and the time those of
-    /// different shards. A retry has the seed of the first execution, so that it needs the same
-    /// keys and pages.
+    /// Derives the request's random seed from its revision, its arrival time and its commands. The
+    /// revision alone is unique only within a shard. A retry uses the revision of the first
+    /// execution, so that it makes the same random choices, and needs the same keys and pages.
     fn first_seed(&self) -> u64 {
         let first_revisions = self
             .sub_commands
@@ -340,15 +330,15 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
     }
 }
 
-/// Compares each watched key with its token from the time of the WATCH. A key that cannot be read,
-/// or no longer has a token, counts as changed.
+/// Compares each watched key with its stamp from the time of the WATCH. A key that cannot be read,
+/// or no longer has a stamp, counts as changed.
 fn has_watched_key_changed(request: &mut Request<'_>, sub_commands: Commands<'_>) -> bool {
     let mut has_changed = false;
     for Command { key, action, .. } in sub_commands {
         if let Action::Unchanged { version } = action {
             has_changed |= !request
                 .watch_stamp(key)
-                .is_ok_and(|token| token.as_deref() == Some(version));
+                .is_ok_and(|stamp| stamp.as_deref() == Some(version));
         }
     }
     has_changed
@@ -360,7 +350,7 @@ fn collect_replies(
     encoded: &RedisRequest<'_>,
     scripts: &CalledScripts,
 ) -> Result<Vec<u8>, &'static str> {
-    let (mut replies, mut argv) = (Vec::with_capacity(256), Vec::new());
+    let (mut replies, mut argv) = (Vec::with_capacity(REPLIES_CAPACITY), Vec::new());
     for words in redis_commands(encoded) {
         request.keys.release_temporary();
         let script = called_script(words).and_then(|digest| scripts.by_digest.get(digest));
@@ -614,6 +604,7 @@ impl KeyAccess for RedisExecutor<'_, '_> {
 
     fn publish(&mut self, channel: &[u8], message: &[u8]) -> RedisResult<()> {
         self.writable.check(channel)?;
+        // A request that may not add data can publish only to announce a write that it has made.
         self.check_growth(
             self.has_written().then_some(OVERWRITE_BYTES_MAX),
             message.len(),

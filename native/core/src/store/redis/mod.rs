@@ -5,10 +5,12 @@
 //! - `absent_keys`, `halted_runs`, `scripts` and `script_clock` keep its replicated state.
 //! - `page_buffer` and `page_reclamation` store and delete the pages of collections.
 //! - `reads`, `query` and `snapshot_keys` run read-only commands outside the log.
+//! - `acl_scope` confines requests and read-only commands to their user's keys.
 //! - `discovery`, `imported_pages`, `page_hint` and `page_reader` extend cross-shard transactions
 //!   to requests that cannot name all their keys and pages in advance.
 
 pub(super) mod absent_keys;
+mod acl_scope;
 pub(super) mod discovery;
 pub(super) mod execution;
 pub(super) mod halted_runs;

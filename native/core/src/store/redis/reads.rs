@@ -3,7 +3,7 @@
 
 use eraft_redis::{Abort, Reply, ReplyWindow, Request};
 
-use super::execution::AclScope;
+use super::acl_scope::AclScope;
 use super::snapshot_keys::{Interruption, KeyScope, RowSource, SnapshotKeys};
 use crate::bytes::put_u32;
 use crate::command::limits::{KEY_BYTES_MAX, REPLY_BYTES_MAX};
@@ -33,7 +33,9 @@ enum Next {
     /// Nothing but another call. Also used when all commands are answered.
     Continue,
     /// A scan, which reads its reply in parts (see `read_part`).
-    Parts { next_item: u32 },
+    Parts {
+        next_item: u32,
+    },
     HigherCostLimit,
     /// Execution through the Raft log.
     Log,
@@ -44,7 +46,8 @@ enum Next {
 pub(in crate::store) fn read_replies(
     snapshot: &ReadSnapshot,
     source: RowSource<'_>,
-    request: &ReadRequest<'_>, reads: RedisReads<'_>,
+    request: &ReadRequest<'_>,
+    reads: RedisReads<'_>,
     budget: &mut usize,
     out: &mut Vec<u8>,
 ) -> Result<bool, StoreError> {

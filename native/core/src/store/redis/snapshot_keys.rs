@@ -4,15 +4,16 @@ use std::ops::Range;
 
 use eraft_redis::{Entry, Event, KeyAccess, RedisError, RedisResult, ReplyWindow, ValueType};
 
-use super::execution::{AclScope, KEY_COST, PAGE_COST};
+use super::acl_scope::AclScope;
+use super::execution::{KEY_COST, PAGE_COST};
 use crate::store::StoreError;
 use crate::store::db::keys::{data_prefix, is_valid_key, page_prefix, push_page_key};
 use crate::store::db::row_cache::RowCache;
 use crate::store::db::value::StoredValue;
 use crate::store::read::read_snapshot::ReadSnapshot;
 
-/// The distance between the results of `random_seed`. It is large, so that requests with nearby
-/// seeds do not repeat each other's results.
+/// The distance between the results of `random_seed`. They only have to differ: each request
+/// brings a random first seed, and the commands scramble the results.
 const SEED_STEP: u64 = 1 << 40;
 /// Holds most row keys without growing.
 const ROW_KEY_CAPACITY: usize = 64;
