@@ -16,7 +16,7 @@
 //! Assumes: a thread's cache holds more than `DISCOUNTED_COST_MAX` bytes.
 //! Tested:  test/integration/redis/requests.test.ts, test/integration/redis/scripts.test.ts
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use eraft_redis::{BUDGET_EXCEEDED, SCRIPT_BYTES_MAX, ScriptDigest, StoredScript};
@@ -67,33 +67,34 @@ impl DiscountedScripts {
         request: &RedisRequest<'_>,
     ) -> Result<Option<CalledScripts>, StoreError> {
         let mut called = CalledScripts::default();
-        // For each script that this request stores: its loading cost, and whether its next call is
-        // the first. That call is free, because storing the script has paid for compiling it.
-        let mut paid = BTreeMap::new();
+        // The loading cost of each script that this request stores.
+        let mut stored_costs = BTreeMap::new();
+        // The scripts whose next call is free, because storing them has paid for compiling them.
+        let mut prepaid = BTreeSet::new();
         for source in script_sources(request) {
             if data.budget.rejection().is_some() {
                 break;
             }
             let (script, cost) = store(data, source)?;
-            paid.insert(script.digest, (cost, true));
+            stored_costs.insert(script.digest, cost);
+            prepaid.insert(script.digest);
             called.by_digest.insert(script.digest, Rc::new(script));
         }
         for digest in redis_commands(request).filter_map(called_script) {
             if data.budget.rejection().is_some() {
                 break;
             }
-            let known = match paid.get_mut(digest) {
-                Some((_, is_first_call @ true)) => {
-                    *is_first_call = false;
-                    continue;
-                }
-                Some((cost, _)) => Some((called.by_digest[digest].clone(), *cost)),
+            if prepaid.remove(digest) {
+                continue;
+            }
+            let known = match stored_costs.get(digest) {
+                Some(cost) => Some((called.by_digest[digest].clone(), *cost)),
                 None => self.load(data, digest)?,
             };
             let Some((script, cost)) = known else {
                 return Ok(None);
             };
-            let cost = self.call_cost(&script, cost, &mut called.uncached_cost);
+            let cost = self.register_call(&script, cost, &mut called.uncached_cost);
             data.budget.charge_until_exceeded(cost);
             data.budget.check_redis_call_limit()?;
             called.by_digest.insert(*digest, script);
@@ -118,8 +119,9 @@ impl DiscountedScripts {
         Ok(Some((Rc::new(script), cost as usize)))
     }
 
-    /// Returns the charge for one call of a script whose loading costs `cost`.
-    fn call_cost(
+    /// Makes the script a discounted one if its loading `cost` still fits, and returns the charge
+    /// for one call. Adds to `uncached_cost` if this thread must compile a newly discounted script.
+    fn register_call(
         &mut self,
         script: &Rc<StoredScript>,
         cost: usize,
