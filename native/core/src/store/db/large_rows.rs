@@ -169,7 +169,8 @@ impl ObsoleteBodies {
         }
     }
 
-    /// Even if this is false, `find` must see each batch that puts a reference.
+    /// Returns true if the store may have any bodies. Even if it has none, `find` must see each
+    /// batch that puts a reference, in order to update `kinds`.
     pub fn is_search_needed(&self) -> bool {
         self.kinds.load(Ordering::Relaxed) != 0
     }
@@ -210,11 +211,13 @@ impl ObsoleteBodies {
     }
 }
 
+/// All kinds are below 8, so the remainder only removes `BODY_FLAG`.
 fn kind_bit(kind: u8) -> u8 {
     1 << (kind % 8)
 }
 
-/// Costs one seek per keyspace, and one per kind that has bodies. Returns `None` after an error.
+/// Returns the `kind_bit` of each kind that has bodies, or `None` after an error. Costs one seek
+/// per keyspace, and one per kind that has bodies.
 fn kinds_with_bodies(db: &DB) -> Option<u8> {
     let mut rows = db.raw_iterator();
     let mut kinds = 0;

@@ -2,7 +2,7 @@
 //!
 //! Tombstones are normally flushed and compacted early, because scans have to skip them. While a
 //! backlog of expired keys is deleted, that would rewrite the remaining keys again and again, and
-//! scans would still have to skip those. One flush at the end is enough.
+//! scans would still have to skip the expired keys that remain. One flush at the end is enough.
 
 /// Each expired key leaves a tombstone for its value and one for its timer row.
 const TOMBSTONES_PER_KEY: u32 = 2;

@@ -5,7 +5,8 @@
 //! Writes do not remove cache entries. Instead, a write records its sequence number in the array
 //! `write_stamps`, at the hash of its key. A lookup checks this *stamp* to detect a stale entry.
 //! After the write, `refresh` updates the entries of its keys, so that a row which is both read and
-//! written stays cached.
+//! written stays cached. The stamps also show that an absent key was not written between two reads
+//! (see `absence_token`).
 //!
 //! SAFETY: a cached value is the one that the reader's snapshot holds.
 //! Claim:   `find` returns a value for sequence number `n` only if a snapshot at `n` has that value
@@ -182,8 +183,8 @@ impl RowCache {
         }
     }
 
-    /// Any number of threads can read at once. Returns `None` while one inserts. The caller then
-    /// bypasses the cache, so that no reader ever waits for it.
+    /// Any number of threads can read at once. Returns `None` while a thread inserts. The caller
+    /// then bypasses the cache, so that no reader ever waits for it.
     pub fn try_read(&self) -> Option<RowCacheGuard<'_>> {
         let ring = self.ring.try_read()?;
         Some(RowCacheGuard {
@@ -349,7 +350,7 @@ fn prefetch_line<T>(value: &T) {
     _ = address; // unused on other architectures
 }
 
-/// The other half of the hash selects the bucket.
+/// Returns the upper half of the hash. The lower half selects the bucket.
 fn tag_of(hash: u64) -> u32 {
     (hash >> 32) as u32
 }

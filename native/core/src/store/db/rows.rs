@@ -9,7 +9,8 @@ use super::keys::RowRange;
 use super::large_rows::{is_reference, read_body};
 use crate::store::{MemoryDisk, StoreError};
 
-/// Maps RocksDB keys to their values. `None` deletes the row.
+/// The committed writes that had not reached their locked keys when a cross-shard snapshot was
+/// pinned, by RocksDB key. `None` deletes the row.
 pub(in crate::store) type PendingRows = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
 type PendingRange<'s> = btree_map::Range<'s, Vec<u8>, Option<Vec<u8>>>;

@@ -63,7 +63,8 @@ pub(in crate::store) fn find_expired_keys(
     if let Some(first) = search.unscanned_from.take() {
         index.extend_sweep(first);
     }
-    // The caller searches again before a full batch is applied. A new sweep would repeat its keys.
+    // After a full batch, the caller searches again without waiting until the batch is applied. The
+    // sweep then stays open, because a new sweep would find the same keys again.
     if search.commands.len() < keys_wanted {
         index.end_sweep_if_complete();
     }

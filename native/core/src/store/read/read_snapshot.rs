@@ -111,7 +111,7 @@ impl ReadSnapshot {
             .unwrap_or_default()
     }
 
-    /// Returns what a pending row makes of the row with this RocksDB key, if there is one.
+    /// Returns the pending row with this RocksDB key, if there is one. `Some(None)` is a deletion.
     pub(in crate::store) fn pending_row(&self, row_key: &[u8]) -> Option<Option<&[u8]>> {
         self.pending_rows
             .as_ref()?
@@ -119,7 +119,7 @@ impl ReadSnapshot {
             .map(Option::as_deref)
     }
 
-    /// Returns the row of a client's key, given the row that RocksDB has for it.
+    /// Returns the pending row of a client's key if it has one, and otherwise the `stored` row.
     #[inline]
     pub(super) fn visible_row<'r>(
         &'r self,
@@ -217,7 +217,12 @@ impl ReadSnapshot {
     }
 
     /// Reads the body of a large row, if what is `stored` under its key is a reference.
-    pub(in crate::store) fn body_of(&self, row_key: &[u8], stored: &[u8], options: &ReadOptions) -> Result<Option<DBPinnableSlice<'_>>, StoreError> {
+    pub(in crate::store) fn body_of(
+        &self,
+        row_key: &[u8],
+        stored: &[u8],
+        options: &ReadOptions,
+    ) -> Result<Option<DBPinnableSlice<'_>>, StoreError> {
         let read = || read_body(&self.database().db, row_key, options);
         is_reference(stored).then(read).transpose()
     }

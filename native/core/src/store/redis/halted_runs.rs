@@ -10,6 +10,7 @@
 //! A sequence is a u64 LE, and names the last batch that postponed a request.
 //!
 //! SAFETY: a halted run is remembered while its requests are in flight.
+//! Claim:   no later request of a run is executed after one of its requests was postponed.
 //! Why:     an entry is dropped only when the client has acknowledged its batch, or together with
 //!          its session, which then applies nothing more. A run that finds the row full halts
 //!          all runs. That postpones more requests than necessary, but never the first request
@@ -29,6 +30,7 @@ use crate::store::db::keys::{HALTED_RUNS_TAG, numbered_key};
 
 /// The limit on the runs that a row lists individually.
 const RUNS_MAX: usize = 256;
+/// A run id and a sequence.
 const ENTRY_BYTES: usize = 16;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,7 +43,8 @@ enum Halted {
 /// written at most once per batch.
 pub(in crate::store) struct HaltedRuns {
     session: SessionHeader,
-    /// `None` until the row is needed.
+    /// The sequence of the last batch that postponed a request, for each halted run. `None` until
+    /// the row is needed.
     entries: Option<BTreeMap<Halted, u64>>,
     has_changed: bool,
 }

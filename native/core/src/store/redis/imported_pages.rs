@@ -21,7 +21,7 @@ use crate::store::expiry::clock::ExpiryClock;
 use crate::store::txn::cross_shard::KeyOwnership;
 use crate::store::txn::payload::{Content, TxnItem};
 
-/// The leaves that a hint requests for each subtree, if the execution has read nothing yet.
+/// The bytes of leaves that a hint requests for each subtree, if the execution has read nothing.
 const SUBTREE_BASE_BYTES: usize = 48 * 1024;
 /// The limit on the leaves that one hint requests around its missing pages.
 const SURROUNDING_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -134,7 +134,7 @@ impl ImportedPages {
     }
 
     /// Adds the changed pages to the write sets. They are sent whole, because a backup may apply a
-    /// write set twice (see `pinned.rs`).
+    /// write set twice (see `txn/pinned.rs`).
     pub fn commit(self, ownership: &mut KeyOwnership<'_>, clock: ExpiryClock) {
         for (key, KeyPages { pages, .. }) in &self.by_key {
             for (&number, page) in pages.iter().filter(|(_, page)| page.is_written) {

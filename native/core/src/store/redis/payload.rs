@@ -44,9 +44,11 @@ pub(super) fn redis_commands<'c>(
 pub(in crate::store) fn guess_keys<'c>(
     request: &RedisRequest<'c>,
 ) -> impl Iterator<Item = Vec<u8>> + use<'c> {
+    // Bounds the work of guessing. The keys of later commands are read on demand.
     const COMMANDS_MAX: usize = 32;
     let commands = redis_commands(request).take(COMMANDS_MAX).map(list_items);
     let heads = commands.filter_map(|mut words| Some((words.next()?, words.next()?)));
+    // The first key is the declared one.
     eraft_redis::guess_stored_keys(heads).skip(1)
 }
 

@@ -7,11 +7,12 @@ use crate::store::StoreError;
 use crate::store::apply::staged_data::StagedData;
 
 const ROW_KEY: &[u8] = b"time";
-/// A reading is congruent to the group's id modulo this step, which keeps those of this many shards
-/// apart. `ts/redis/listener/arrival-clock.ts` has the same number.
+/// A reading is congruent to the group's id modulo this step, so up to this many shards with
+/// consecutive ids return different readings. `ts/redis/listener/arrival-clock.ts` must use the
+/// same step.
 const STEP_US: u64 = 16;
-/// A clock that is this far ahead advances by single microseconds, so that a loop of calls cannot
-/// drive it into the future.
+/// Once the readings are this far ahead of the execution time, they advance by single microseconds,
+/// so that a loop of calls cannot drive them far into the future.
 const STEPPED_LEAD_US_MAX: u64 = 50_000;
 /// A stored reading that is this far ahead is dropped, because a wall clock has been set back.
 const LEAD_US_MAX: u64 = 5_000_000;

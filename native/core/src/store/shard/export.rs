@@ -1,5 +1,5 @@
-//! Exports all rows of a group, in key order, as the contents of a Raft snapshot. `replace.rs`
-//! installs them on the receiver.
+//! Exports all rows of a group, in key order, for a Raft snapshot, a full backup, a digest or a
+//! scrub. The receiver of a snapshot passes the rows to `Store::add_rows`.
 
 use crate::store::db::keys::{
     CHANGE_LOG_HEAD_TAG, KEYSPACE_ID_BYTES, RowRange, change_log_page_range, tagged_row_range,

@@ -1,4 +1,5 @@
-//! The range of keys that a Raft group serves, and how a split divides it.
+//! The range of keys that a Raft group serves, how a split divides it, and the arithmetic of range
+//! bounds. Throughout this file, an empty end is unbounded.
 
 use crate::command::limits::KEY_BYTES_MAX;
 use crate::command::{Action, Command};

@@ -22,7 +22,7 @@ pub struct LogBase {
     pub index: u64,
     /// The term of that entry.
     pub term: u64,
-    /// The timestamp that the leader gave that entry, in ms.
+    /// The log time of that entry, in ms.
     pub time: u64,
     /// The revision of the first command after that entry.
     pub next_revision: u64,

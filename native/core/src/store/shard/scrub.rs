@@ -20,6 +20,7 @@ pub struct Scrub {
 pub enum ScrubStep {
     Unfinished,
     Intact,
+    /// The range contains all client keys that the damage may affect.
     Damaged(KeyRange, StoreError),
 }
 
@@ -34,7 +35,8 @@ impl Scrub {
         }
     }
 
-    /// Fails only for errors other than a damaged file.
+    /// Reads the next `STEP_BYTES` of rows. A damaged file is reported as `Damaged`, not as an
+    /// error.
     pub fn advance(&mut self) -> Result<ScrubStep, StoreError> {
         let Some(damage) = self.damage.clone() else {
             match self.read_forward() {
@@ -49,6 +51,7 @@ impl Scrub {
             Ok(false) => ScrubStep::Unfinished,
             // The damage is in other rows, such as sessions or the pages of collections.
             Ok(true) => ScrubStep::Damaged(self.export.key_range().clone(), damage),
+            // Both passes have stopped at the damage, so it lies between them.
             Err(_) => ScrubStep::Damaged(self.unread.clone(), damage),
         })
     }
