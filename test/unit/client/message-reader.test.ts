@@ -204,3 +204,10 @@ test('a close frame reports its code, and a stopped reader reports no more event
   feed(reader, encodeFrame(OPCODE.binary, Buffer.of(1)));
   assert.equal(events.length, 2);
 });
+
+test('a stopped reader discards more bytes than its buffer holds', () => {
+  const { events, reader } = recordingReader();
+  reader.stop();
+  feed(reader, encodeFrame(OPCODE.binary, new Uint8Array(MESSAGE_BYTES_MAX)));
+  assert.deepEqual(events, []);
+});

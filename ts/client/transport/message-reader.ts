@@ -92,6 +92,8 @@ export class MessageReader {
       start += frameBytes;
       this.#handleFrame(payload);
     }
+    // The reader has stopped. Discard the bytes, so that `freeSpace` is not empty while the socket closes.
+    this.#bufferedBytes = 0;
   }
 
   /** Copies and parses bytes that were read into another buffer. @throws WebSocketProtocolError */
