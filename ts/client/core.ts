@@ -1,7 +1,9 @@
 import type { Clock, Random } from '../base/clock.js';
 import type { TraceSource } from '../base/tracing.js';
-import type { ClientLifecycle, PendingCalls, Turn } from './call.js';
+import type { PendingCalls } from './call.js';
 import type { Channel } from './channel.js';
+import type { ClientLifecycle } from './lifecycle.js';
+import type { Turn } from './turn.js';
 
 /** The connection, pending calls and settings of one client. See `KeyValueClientOptions` for the settings. */
 export interface ClientCore {

@@ -44,8 +44,9 @@ export async function runElection(
     return ended;
   };
   const removeListener = onAbort(signal, () => stopped.abort(signal?.reason));
-  lifecycle.resignations.add(resign);
-  lifecycle.addCloseHook(onClose); // for an election that starts while others resign
+  lifecycle.addResignHook(resign);
+  // If `close` is already waiting for other elections to end, it does not call `resign`. This hook covers that case.
+  lifecycle.addCloseHook(onClose);
   try {
     while (!stopped.signal.aborted) {
       const lock = await tryAcquire(election, stopped.signal);
@@ -55,14 +56,14 @@ export async function runElection(
       if (!stopped.signal.aborted) lifecycle.assertOpen();
     }
   } finally {
-    lifecycle.resignations.delete(resign);
+    lifecycle.removeResignHook(resign);
     lifecycle.removeCloseHook(onClose);
     removeListener();
     onEnded();
   }
 }
 
-/** Returns undefined after a failure that may pass. `stopped` cancels only the wait, and does not release the lock. */
+/** Returns undefined after a transient failure. `stopped` cancels only the wait, and does not release the lock. */
 async function tryAcquire(election: ElectionLock, stopped: AbortSignal): Promise<Lock | undefined> {
   const wait = new AbortController();
   const removeListener = onAbort(stopped, () => wait.abort());
@@ -100,7 +101,7 @@ async function leadWhileHeld(
     if (!isInterrupted()) await lead(leadership);
     if (isInterrupted()) return 'interrupted';
     // The callback may have returned because a fenced write failed, before a renewal has noticed the loss.
-    // If the holder cannot be read, the lock counts as held, because it has not been lost by the clock.
+    // If the holder cannot be read, the lock counts as held, because its last renewal is still valid.
     const holder = await election.holder(stopped).catch(() => lock);
     return holder?.token === lock.token ? 'finished' : 'interrupted';
   } catch (error) {

@@ -4,7 +4,8 @@
 import { Backoff, type BackoffOptions } from '../base/backoff.js';
 import { EraftError } from '../base/errors.js';
 import { KiB, MiB } from '../base/limits.js';
-import type { Call, Turn } from './call.js';
+import type { Call } from './call.js';
+import type { Turn } from './turn.js';
 import { type Channel, type ChannelListener, isNodeFailure } from './channel.js';
 import type { ClientCore } from './core.js';
 import { QueueProgress } from './queue-progress.js';

@@ -2,7 +2,7 @@ import { type Bytes, byteLength } from '../base/bytes.js';
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { NumberMap } from '../base/number-map.js';
-import { Turn } from '../client/call.js';
+import { Turn } from '../client/turn.js';
 import type { ApplyWaiters } from './apply-waiters.js';
 import { BatchWriter, COMMAND_BYTES_MAX, type JournalBatch } from './batch.js';
 import type { JournalStore } from './journal-store.js';
