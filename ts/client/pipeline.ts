@@ -1,26 +1,16 @@
 // What the read and write pipelines have in common. A *pipeline* batches, sends and retries requests for one Raft
-// group. All pipelines share the client's queue and the connection, so their flow control keeps a group that does not
-// respond from using up either.
+// group. All pipelines share the client's queue and the connection, so a group that does not respond must not use up
+// either. `Pipeline.admit` protects the queue, and flow-control.ts protects the connection.
 import { Backoff, type BackoffOptions } from '../base/backoff.js';
 import { EraftError } from '../base/errors.js';
-import { KiB, MiB } from '../base/limits.js';
 import type { Call } from './call.js';
-import type { Turn } from './turn.js';
 import { type Channel, type ChannelListener, isNodeFailure } from './channel.js';
 import type { ClientCore } from './core.js';
-import { QueueProgress } from './queue-progress.js';
+import type { InflightLimiter, SendWindow } from './flow-control.js';
 import type { Shard } from './shard-map.js';
+import type { Turn } from './turn.js';
 
-/**
- * The maximum bytes in flight. It is checked before a frame (one batch of writes) is sent, so the last frame may
- * overshoot it. It is well below a node's limit of 64 MiB per connection.
- */
-export const INFLIGHT_BYTES_MAX = 16 * MiB;
-const INFLIGHT_BYTES_MIN = 64 * KiB;
-const INFLIGHT_BYTES_INITIAL = 2 * MiB;
-
-/** A response that takes longer than this indicates congestion. */
-const SLOW_MS = 500;
+type PipelineDeps = Pick<ClientCore, 'channel' | 'clock' | 'random' | 'turn'>;
 
 /** A group that has completed no request for this long may have lost its quorum. */
 const STALL_MS = 500;
@@ -48,41 +38,8 @@ export const LANE = {
 export type Lane = (typeof LANE)[keyof typeof LANE];
 const LANE_COUNT = Object.keys(LANE).length;
 
-/** Counts the frames and their bytes that are in flight for all groups. Reads and writes each have one limiter. */
-export class InflightLimiter {
-  frames = 0;
-  bytes = 0;
-  /** The responses of all groups. */
-  readonly progress = new QueueProgress();
-  readonly #framesMax: () => number;
-  readonly #hasSeveralGroups: () => boolean;
-
-  /** @param hasSeveralGroups - Returns true if more than one group may be sending. */
-  constructor(framesMax: () => number, hasSeveralGroups: () => boolean) {
-    this.#framesMax = framesMax;
-    this.#hasSeveralGroups = hasSeveralGroups;
-  }
-
-  get isFull(): boolean {
-    return this.frames >= this.#framesMax() || this.bytes >= INFLIGHT_BYTES_MAX;
-  }
-
-  /**
-   * Returns true if a group with this many frames and bytes in flight may send another frame. With several groups, a
-   * group may send only while it uses less than is still free. It can therefore take only about half of the capacity
-   * that the other groups do not use, so a group that does not respond cannot block them.
-   */
-  canSend(groupFrames: number, groupBytes: number): boolean {
-    const framesLeft = this.#framesMax() - this.frames;
-    const bytesLeft = INFLIGHT_BYTES_MAX - this.bytes;
-    return this.#hasSeveralGroups()
-      ? groupFrames < framesLeft && groupBytes < bytesLeft
-      : framesLeft > 0 && bytesLeft > 0;
-  }
-}
-
 /**
- * Only an `open` pipeline takes new calls. Any other finishes those that it has, and the pool creates a new one.
+ * Only an `open` pipeline takes new calls. In the other states it finishes its calls, and the pool creates a successor.
  * writes/pipeline.ts shows the transitions. A read pipeline is always open.
  *
  * - `replaced`: after a split, another group has the start of its range.
@@ -100,13 +57,13 @@ export abstract class Pipeline {
   readonly #backoff: Backoff;
   #inflightFrames = 0;
   #inflightBytes = 0;
-  /** When the current wait for progress began. Infinity if no call has arrived since the last progress. */
+  /** For `isStalled`: when the first call since the last completed batch arrived. Infinity if no call has arrived. */
   #waitingSince = Number.POSITIVE_INFINITY;
-  /** Since when the group has served none of the requests sent to it. Infinity if it has served them all. */
+  /** For `advancedAt`: since when the group has answered none of the sent requests. Infinity if it owes no answer. */
   #unansweredSince = Number.POSITIVE_INFINITY;
   #lastError: EraftError | undefined;
 
-  constructor(core: ClientCore, group: number, lane: Lane, limiter: InflightLimiter, backoff: BackoffOptions) {
+  constructor(core: PipelineDeps, group: number, lane: Lane, limiter: InflightLimiter, backoff: BackoffOptions) {
     this.group = group;
     this.lane = lane;
     this.channel = core.channel;
@@ -301,39 +258,4 @@ export class PipelinePool<P extends Pipeline> implements ChannelListener {
 
 function poolKey(group: number, lane: Lane): number {
   return group * LANE_COUNT + lane;
-}
-
-/**
- * Congestion control for the writes that a client sends to one Raft group.
- *
- * Limits the bytes in flight to what the cluster can acknowledge in about half a second. Further writes would only
- * queue on the node, time out and be resent. It is better that they wait in the client, where a write that times out
- * has certainly not been applied.
- *
- * The window is halved after a slow response or an overload error, at most once for the requests that were in flight
- * together. Otherwise it grows by a quarter per round trip. Unlike TCP, it thus reacts to delay rather than loss,
- * because the bottleneck is a queue on the node.
- */
-export class SendWindow {
-  #windowBytes = INFLIGHT_BYTES_INITIAL;
-  #lastShrunkAt = Number.NEGATIVE_INFINITY;
-
-  /** Returns true if another frame may be sent. This is always the case when nothing is in flight. */
-  canSend(inflightBytes: number): boolean {
-    return inflightBytes < this.#windowBytes;
-  }
-
-  /** @param requestBytes - The size of the request that was answered. */
-  onResponse(requestBytes: number, sentAt: number, now: number): void {
-    if (now - sentAt > SLOW_MS) this.onCongestion(sentAt, now);
-    else if (this.#windowBytes < INFLIGHT_BYTES_MAX)
-      this.#windowBytes = Math.min(INFLIGHT_BYTES_MAX, this.#windowBytes + requestBytes / 4);
-  }
-
-  /** Halves the window, unless it has already been halved since `sentAt`. */
-  onCongestion(sentAt: number, now: number): void {
-    if (sentAt <= this.#lastShrunkAt) return;
-    this.#lastShrunkAt = now;
-    this.#windowBytes = Math.max(INFLIGHT_BYTES_MIN, this.#windowBytes / 2);
-  }
 }

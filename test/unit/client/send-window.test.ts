@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS, MiB } from '../../../ts/base/limits.js';
-import { INFLIGHT_BYTES_MAX, SendWindow } from '../../../ts/client/pipeline.js';
+import { INFLIGHT_BYTES_MAX, SendWindow } from '../../../ts/client/flow-control.js';
 import { createFixture, TEST_LIMITS, track } from './fake-transport.js';
 
 const WRITES = 30;

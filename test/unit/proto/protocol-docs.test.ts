@@ -3,8 +3,8 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { KiB, LIMITS, MiB } from '../../../ts/base/limits.js';
+import { INFLIGHT_BYTES_MAX } from '../../../ts/client/flow-control.js';
 import { CALL_DEFAULTS } from '../../../ts/client/key-value-client.js';
-import { INFLIGHT_BYTES_MAX } from '../../../ts/client/pipeline.js';
 import { COMMAND } from '../../../ts/proto/command-batch.js';
 import { FRAME } from '../../../ts/proto/frame.js';
 
