@@ -1,18 +1,10 @@
-// Validates the arguments of API calls and converts them to commands. An invalid argument causes a TypeError or
-// RangeError, and is never coerced.
-import { type Bytes, typeName } from '../base/bytes.js';
+// Validates the arguments of API calls. An invalid argument causes a TypeError or RangeError, and is never coerced.
+import { typeName } from '../base/bytes.js';
 import { wrongType } from '../base/known-options.js';
-import {
-  COMMAND,
-  COMMAND_FLAG,
-  type Command,
-  createCommand,
-  NO_OPERANDS,
-  type Operands,
-} from '../proto/command-batch.js';
+import { type COMMAND, COMMAND_FLAG, NO_OPERANDS, type Operands } from '../proto/command-batch.js';
 import { CONSISTENCY } from '../proto/read-batch.js';
 import { CallAbortController } from './abort.js';
-import type { CallOptions, IncrementBounds, ReadOptions, TtlOptions } from './key-value.js';
+import type { CallOptions, ReadOptions, TtlOptions } from './key-value.js';
 
 /** The longest delay that `setTimeout` supports. */
 export const TIMEOUT_MS_MAX = 2 ** 31 - 1;
@@ -32,7 +24,6 @@ const WRITE_OPTION_NAMES = {
   compareAndSwap: ['ttlMs', 'keepTtl', ...CALL_OPTION_NAMES],
   transact: ['when', ...CALL_OPTION_NAMES],
 };
-const EMPTY = new Uint8Array(0);
 
 /** @throws TypeError unless `options` is an object or undefined. */
 export function assertOptionsObject(options: unknown): asserts options is object | undefined {
@@ -128,33 +119,4 @@ export function resolveReadMode(options: ReadOptions | undefined): ReadMode {
   const minRevision = options.minRevision ?? 0;
   validateInteger(minRevision, 'minRevision', /* min */ 0);
   return { consistency: CONSISTENCY[consistency], minRevision };
-}
-
-/** Validates the options of an increment, and encodes them in the command's value (proto/command.fbs). */
-export function incrementCommand(key: Bytes, by: number, options?: IncrementBounds & TtlOptions, flags = 0): Command {
-  const { ttlMs } = validateTtl(options);
-  const numbers = ttlMs === undefined ? [] : [ttlMs];
-  if (options?.min !== undefined || options?.max !== undefined) {
-    const { min = Number.MIN_SAFE_INTEGER, max = Number.MAX_SAFE_INTEGER } = options;
-    validateInteger(min, 'min', Number.MIN_SAFE_INTEGER);
-    validateInteger(max, 'max', min);
-    numbers.unshift(min, max);
-  }
-  const value = numbers.length === 0 ? EMPTY : new Uint8Array(BigInt64Array.from(numbers, BigInt).buffer);
-  return createCommand(COMMAND.increment, key, value, { by }, flags);
-}
-
-/** Returns the least and the greatest result that an increment command allows. */
-export function incrementBoundsOf({ value }: Command): [min: number, max: number] {
-  // The value holds 64-bit integers: `min` and `max` if there are bounds, and then the TTL if there is one.
-  if (value.length < 16) return [Number.MIN_SAFE_INTEGER, Number.MAX_SAFE_INTEGER];
-  const bytes = Buffer.from(value);
-  return [Number(bytes.readBigInt64LE(0)), Number(bytes.readBigInt64LE(8))];
-}
-
-/** Creates the header command that precedes a transaction's conditions and operations. */
-export function transactCommand(partCount: number): Command {
-  // The count has 16 bits. Clamping is safe, because a larger transaction is rejected for having too many commands.
-  const parts = Math.min(partCount, 0xffff);
-  return { kind: COMMAND.transact, flags: 0, parts, key: EMPTY, value: EMPTY, operands: NO_OPERANDS };
 }

@@ -12,6 +12,7 @@ import { parseClusterStatus } from '../proto/status.js';
 import { abortError } from './call.js';
 import { createPromiseWithCallerStack, rethrowWithCallerStack } from './caller-stack.js';
 import { resolveCodec } from './codecs.js';
+import { incrementCommand, transactCommand } from './commands.js';
 import type { ClientDeps } from './deps.js';
 import { runElection } from './election.js';
 import { assertNoCollection } from './entry.js';
@@ -58,12 +59,10 @@ import { WatchedMirror } from './mirror.js';
 import {
   assertOptionsObject,
   CALL_OPTION_NAMES,
-  incrementCommand,
   READ_OPTION_NAMES,
   type ReadMode,
   resolveReadMode,
   type Ttl,
-  transactCommand,
   ttlFlags,
   validateFlag,
   validateInteger,

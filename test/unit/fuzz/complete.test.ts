@@ -12,7 +12,7 @@ import { importsOf, listFiles, readText, resolveImport } from '../../support/sou
 const EXEMPT = Object.values({
   'the input was produced by the same process': [
     'ts/client/transport/web-socket.ts', // Masks outgoing frames. Incoming ones are parsed by message-reader.ts.
-    'ts/client/options.ts',
+    'ts/client/commands.ts',
     'ts/kv/auth/session-owner.ts', // Reads a hash.
     'ts/placement/digest.ts',
     'ts/proto/response-log-time.ts',

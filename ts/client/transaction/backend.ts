@@ -9,7 +9,7 @@ import { BYTES_CODEC } from '../codecs.js';
 import type { ClientCore } from '../core.js';
 import { EntryCodec, RAW_ENTRIES, type RetainedBytes } from '../entry-codec.js';
 import type { Entry, ScanOptions } from '../key-value.js';
-import { transactCommand } from '../options.js';
+import { transactCommand } from '../commands.js';
 import type { CachedReadBudget } from '../reads/cached-read-budget.js';
 import { ReadCall } from '../reads/call.js';
 import type { ReadRouter } from '../reads/router.js';

@@ -4,6 +4,7 @@
 import type { EraftError } from '../../base/errors.js';
 import { wrongType } from '../../base/known-options.js';
 import { COMMAND, createCommand } from '../../proto/command-batch.js';
+import { incrementCommand } from '../commands.js';
 import { assertNoCollection } from '../entry.js';
 import { type EntryCodec, retain } from '../entry-codec.js';
 import type {
@@ -15,14 +16,7 @@ import type {
   TransactionPutOptions,
   TransactionScanOptions,
 } from '../key-value.js';
-import {
-  incrementCommand,
-  ttlFlags,
-  validateFlag,
-  validateInteger,
-  validateOptionNames,
-  validateTtl,
-} from '../options.js';
+import { ttlFlags, validateFlag, validateInteger, validateOptionNames, validateTtl } from '../options.js';
 import { BOUNDS } from '../range.js';
 import type { Attempt } from './attempt.js';
 import type { StoredEntries } from './backend.js';

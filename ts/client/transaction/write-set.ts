@@ -7,7 +7,7 @@ import { COMMAND, COMMAND_FLAG, type Command } from '../../proto/command-batch.j
 import { assertNoCollection, createEntry } from '../entry.js';
 import { type RetainedBytes, retain } from '../entry-codec.js';
 import type { Entry } from '../key-value.js';
-import { incrementBoundsOf } from '../options.js';
+import { incrementBoundsOf } from '../commands.js';
 
 export type StoredEntry = Entry<RetainedBytes, OwnedBytes>;
 

@@ -3,9 +3,10 @@
 import type { KeyRange } from '../../base/key-range.js';
 import { wrongType } from '../../base/known-options.js';
 import { COMMAND, COMMAND_FLAG, type Command, createCommand } from '../../proto/command-batch.js';
+import { incrementCommand } from '../commands.js';
 import { type EntryCodec, RAW_ENTRIES } from '../entry-codec.js';
 import type { Condition, KeyCondition, Operation } from '../key-value.js';
-import { incrementCommand, ttlFlags, validateInteger, validateOptionNames, validateTtl } from '../options.js';
+import { ttlFlags, validateInteger, validateOptionNames, validateTtl } from '../options.js';
 import { BOUNDS } from '../range.js';
 
 /** The allowed fields of each kind of operation. The first field identifies the kind. */
