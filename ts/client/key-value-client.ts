@@ -40,6 +40,7 @@ import { WriteBacklog } from './writes/batch-queue.js';
 import { DependencyQueue } from './writes/dependency-queue.js';
 import { WritePipeline } from './writes/pipeline.js';
 import { WriteRouter } from './writes/router.js';
+import { IsolatedShards } from './writes/isolated-shards.js';
 
 export interface KeyValueClientOptions {
   readonly transport: ClientTransport;
@@ -254,7 +255,7 @@ function createComponents(options: KeyValueClientOptions) {
   const inflight = new InflightLimiter(framesMax, hasSeveralGroups);
   const dependencies = new DependencyQueue(channel, backlog, inflight.progress);
   const { sessionBatchesMax = LIMITS.sessionWindow } = options;
-  const writeDeps = { sessionBatchesMax, backlog, inflight, dependencies, ...deps };
+  const writeDeps = { sessionBatchesMax, backlog, inflight, dependencies, isolatedShards: new IsolatedShards(), ...deps };
   const createWritePipeline = (shard: Shard, lane: Lane) => new WritePipeline(writeDeps, shard, lane);
   const writePipelines = new PipelinePool(turn, createWritePipeline, () => channel.isUp && !inflight.isFull);
   const writes = new WriteRouter(writeDeps, writePipelines);

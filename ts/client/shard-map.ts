@@ -34,13 +34,6 @@ export interface Shard extends KeyRange {
   readonly neighbor: Neighbor | undefined;
 }
 
-/**
- * If a coordinator cannot lock the keys of a shard, that shard is *isolated* for this long: it becomes the coordinator
- * of all cross-shard writes that involve it. If the shard is slow or unavailable, those writes then delay only each
- * other, and not the other writes of a healthy coordinator.
- */
-const ISOLATION_MS = 10_000;
-
 export class ClientShardMap implements ChannelListener, ResponseHandler {
   readonly responseKind = FRAME.shardMap;
   readonly #deps: ShardMapDeps;
@@ -51,8 +44,6 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
   /** Shards whose group has rejected a key in their range, which proves that a newer map exists. */
   #staleShards: Shard[] = [];
   readonly #waiters = new Map<Call, Shard>();
-  /** For each isolated group, the time at which its isolation ends. */
-  readonly #isolatedUntil = new Map<number, number>();
   #isFetching = false;
   #lastError: EraftError | undefined;
 
@@ -115,15 +106,6 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
   markStale(shard: Shard): void {
     if (this.isCurrent(shard) && !this.isStale(shard)) this.#staleShards.push(shard);
     this.refreshIfStale();
-  }
-
-  /** See `ISOLATION_MS`. */
-  isolate(group: number, now: number): void {
-    this.#isolatedUntil.set(group, now + ISOLATION_MS);
-  }
-
-  findIsolated(shards: readonly Shard[], now: number): Shard | undefined {
-    return shards.find(({ group }) => now < (this.#isolatedUntil.get(group) ?? now));
   }
 
   /** Registers a listener that is called whenever the map changes. */

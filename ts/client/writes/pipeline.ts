@@ -33,7 +33,7 @@
 //
 // Four words describe writes that wait for a cross-shard transaction. A key is *locked* by that transaction. A call is
 // *blocked* once a node has refused it for that reason, and moves to another lane. A pipeline is *detached* if such a
-// call cannot leave it. A shard is *isolated* if coordinators cannot lock its keys (../shard-map.ts).
+// call cannot leave it. A shard is *isolated* if coordinators cannot lock its keys (isolated-shards.ts).
 
 import { EraftError, type Outcome } from '../../base/errors.js';
 import { DEBUG_ASSERTIONS, invariant } from '../../base/invariant.js';
@@ -44,12 +44,13 @@ import { malformed } from '../../proto/table-reader.js';
 import { isAwaited, latestDeadline } from '../call.js';
 import { isNodeFailure, type ResponseHandler } from '../channel.js';
 import type { ClientDeps } from '../deps.js';
-import { LANE, type Lane, Pipeline } from '../pipeline.js';
 import { type InflightLimiter, SendWindow } from '../flow-control.js';
+import { LANE, type Lane, Pipeline } from '../pipeline.js';
 import type { Shard } from '../shard-map.js';
 import { type QueuedBatch, type UnbatchedWrite, unbatchWrites, type WriteBacklog, WriteQueue } from './batch-queue.js';
 import { markBlockedCalls, settleApplied, settleWithoutStoredResults, type WriteCall } from './call.js';
 import { type DependencyQueue, locateWrite } from './dependency-queue.js';
+import type { IsolatedShards } from './isolated-shards.js';
 import { SessionBatch, WriteSession, WriteSessions } from './session.js';
 
 const REGISTRATION_TIMEOUT_MS_MIN = 1_000;
@@ -59,6 +60,7 @@ const BACKOFF = { initialMs: 10, maxMs: 1_000 };
 export interface WriteDeps extends ClientDeps {
   readonly backlog: WriteBacklog;
   readonly inflight: InflightLimiter;
+  readonly isolatedShards: IsolatedShards;
   /** The most unacknowledged sequence numbers of a session. At most `LIMITS.sessionWindow`. */
   readonly sessionBatchesMax: number;
   /** Takes the writes that a pipeline cannot apply. */
@@ -394,7 +396,7 @@ export class WritePipeline extends Pipeline {
   #onBlocked(batch: SessionBatch, blockingGroup?: number): void {
     this.#retire(batch.session);
     this.retryLater();
-    if (blockingGroup !== undefined) this.#deps.shardMap.isolate(blockingGroup, this.turn.now());
+    if (blockingGroup !== undefined) this.#deps.isolatedShards.isolate(blockingGroup, this.turn.now());
     this.#returnBlocked(batch.certainlyNotProposed ? this.#takeWritesFrom(batch) : []);
   }
 

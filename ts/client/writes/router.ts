@@ -167,7 +167,7 @@ export class WriteRouter {
       return { lane: LANE.plain, shard: coordinator };
     const earlier = this.#deps.dependencies.pipelineOfEarlierWrites(write);
     if (earlier === 'wait') return undefined;
-    const isolatedShard = this.#deps.shardMap.findIsolated(shards, this.#deps.turn.now());
+    const isolatedShard = this.#deps.isolatedShards.findIsolated(shards, this.#deps.turn.now());
     const shard = isolatedShard ?? coordinator;
     const lane = preferredLane(write);
     if (earlier === undefined) return { lane, shard };
