@@ -19,8 +19,8 @@ import { NEVER } from '../queue-progress.js';
 import type { Shard } from '../shard-map.js';
 import { batchTooLarge } from '../size-errors.js';
 import { isRetryableRead, ReadCall } from './call.js';
-import { CrossShardSnapshotHandle, snapshotScopeOf } from './cross-shard-snapshot.js';
-import { type ReadBacklog, type ReadParams, type ReadPipeline, responseTooLarge } from './pipeline.js';
+import { type ReadParams, type ReadPipeline, responseTooLarge } from './pipeline.js';
+import type { SnapshotQueue } from './snapshot-queue.js';
 
 /** The first round needs only versions, and may be stale. */
 const FIRST_ROUND_PARAMS: ReadParams = {
@@ -39,19 +39,7 @@ const COMPARISONS_MAX = 3;
 const QUEUED_ROUNDS_MAX = 3;
 /** Once a call has run for this long, it falls back to a snapshot after any failed comparison. */
 const COMPARING_MS_MAX = 200;
-/**
- * The timeout for opening a snapshot that all waiting calls share. It bounds how long one unavailable shard delays
- * calls that do not need it.
- */
-const SHARED_SNAPSHOT_TIMEOUT_MS = 3_000;
-/**
- * For this long after a snapshot has failed to open, only calls for the same set of shards share a snapshot. This is
- * also the timeout for opening such a separate snapshot. It is longer than the shared timeout, because on a busy
- * cluster a snapshot that is abandoned early has paused writes for nothing.
- */
-const SEPARATE_SNAPSHOTS_MS = 10_000;
-/** Used in place of a `shardSet` for the snapshot that all waiting calls share. */
-const ALL_SHARDS = 'all';
+/** The limits of `VersionCache`: the number of keys, and the size of one key. */
 const CACHED_KEYS_MAX = 4_096;
 const CACHED_KEY_BYTES_MAX = 256;
 /** The errors after which a round is repeated instead of failing the call. */
@@ -122,7 +110,7 @@ class CrossShardRead implements CallLocation {
     return this.shardCalls.find(({ isSettled }) => !isSettled)?.location?.lastError ?? this.snapshotError;
   }
 
-  /** The call waits for as long as all reads of its current round do. */
+  /** Returns the earliest time at which the timeout of a pending read of the current round last restarted. */
   advancedAt(): number {
     const waiting = this.shardCalls.filter(({ isSettled }) => !isSettled);
     if (waiting.length === 0) return NEVER;
@@ -135,36 +123,16 @@ class CrossShardRead implements CallLocation {
   }
 }
 
-interface SnapshotWaiter {
-  readonly read: CrossShardRead;
-  /**
-   * The sorted, comma-separated ids of the groups that the call reads. A suffix separates the calls that found a locked
-   * key, because they also need the shard that coordinates its transaction.
-   */
-  readonly shardSet: string;
-  readonly resolve: (result: RoundResult | undefined) => void;
-  readonly reject: (error: unknown) => void;
-}
-
 export class CrossShardReads {
   readonly #deps: ClientDeps;
   readonly #pipelines: PipelinePool<ReadPipeline>;
-  /** Counts the keys of the calls that wait for a snapshot. */
-  readonly #backlog: ReadBacklog;
+  readonly #snapshots: SnapshotQueue;
   readonly #versionCache = new VersionCache();
-  /**
-   * The calls that wait for the next snapshot. A call cannot use a snapshot that was requested before the call started,
-   * because that snapshot might miss writes that completed in between.
-   */
-  #waiters: SnapshotWaiter[] = [];
-  /** The shard sets for which a snapshot is being opened. */
-  readonly #openingSnapshots = new Set<string>();
-  #separateSnapshotsUntil = Number.NEGATIVE_INFINITY;
 
-  constructor(deps: ClientDeps, pipelines: PipelinePool<ReadPipeline>, backlog: ReadBacklog) {
+  constructor(deps: ClientDeps, pipelines: PipelinePool<ReadPipeline>, snapshots: SnapshotQueue) {
     this.#deps = deps;
     this.#pipelines = pipelines;
-    this.#backlog = backlog;
+    this.#snapshots = snapshots;
   }
 
   /** Runs a getMany call, and resolves or rejects it. The caller has already added it to `pending`. */
@@ -187,13 +155,13 @@ export class CrossShardReads {
     const { shardMap, turn } = this.#deps;
     const startedAt = turn.now();
     const read = new CrossShardRead(call, keys);
-    // Versions cached by earlier calls can replace the first round. `readRound` returns undefined if it must be
-    // repeated.
+    // Versions cached by earlier calls can replace the first round.
     let previousVersions =
       this.#versionCache.getAll(read.keys) ?? (await this.#readRound(read, shardMap, FIRST_ROUND_PARAMS))?.versions;
     for (let rounds = 1; !call.isSettled; rounds++) {
       const current = await this.#readRound(read, shardMap, LATER_ROUND_PARAMS);
-      // Also after a mismatch. Otherwise one outdated version would make every slow call fall back to a snapshot.
+      // Update the cache even if the rounds differ. Otherwise an outdated version would stay in it, and make every slow
+      // call fall back to a snapshot.
       if (current) this.#versionCache.setAll(read.keys, current.versions);
       if (current && previousVersions && versionsMatch(previousVersions, current.versions))
         return this.#complete(call, current);
@@ -273,69 +241,21 @@ export class CrossShardReads {
 
   /** Queues a read for the next snapshot. Resolves with undefined if the snapshot could not be opened or was lost. */
   #readFromSnapshot(read: CrossShardRead, hasLockedKey: boolean): Promise<RoundResult | undefined> {
-    this.#backlog.keys += read.keys.length;
-    // Make sure that `flush` runs at the end of this event-loop turn.
-    this.#deps.turn.scheduleEnd();
-    const groups = new Set(read.keys.map((key) => this.#deps.shardMap.shardForKey(key).group));
-    const shardSet = [...groups].sort().join() + (hasLockedKey ? ' locked' : '');
-    return new Promise((resolve, reject) => this.#waiters.push({ read, shardSet, resolve, reject }));
-  }
-
-  /**
-   * Opens one snapshot at a time for all waiting calls or, after a failure, one per set of shards. Called at the end of
-   * an event-loop turn.
-   */
-  flush(): void {
-    if (this.#waiters.length === 0 || this.#openingSnapshots.has(ALL_SHARDS)) return;
-    const useSeparateSnapshots = this.#deps.turn.now() < this.#separateSnapshotsUntil;
-    const waitersByShardSet = new Map<string, SnapshotWaiter[]>();
-    for (const waiter of this.#waiters.splice(0)) {
-      const shardSet = useSeparateSnapshots ? waiter.shardSet : ALL_SHARDS;
-      if (this.#openingSnapshots.has(shardSet)) {
-        this.#waiters.push(waiter);
-        continue;
-      }
-      this.#backlog.keys -= waiter.read.keys.length;
-      const sharing = waitersByShardSet.get(shardSet);
-      if (waiter.read.call.isSettled) waiter.resolve(undefined);
-      else if (sharing === undefined) waitersByShardSet.set(shardSet, [waiter]);
-      else sharing.push(waiter);
-    }
-    for (const [shardSet, waiters] of waitersByShardSet) void this.#serveFromSnapshot(shardSet, waiters);
-  }
-
-  async #serveFromSnapshot(shardSet: string, waiters: readonly SnapshotWaiter[]): Promise<void> {
-    let snapshot: CrossShardSnapshotHandle;
-    this.#openingSnapshots.add(shardSet);
-    try {
-      const timeoutMs = shardSet === ALL_SHARDS ? SHARED_SNAPSHOT_TIMEOUT_MS : SEPARATE_SNAPSHOTS_MS;
-      const deadline = this.#deps.turn.now() + timeoutMs;
-      const keys = waiters.flatMap(({ read }) => read.keys);
-      const options = {
-        ...snapshotScopeOf(keys, this.#deps.shardMap),
-        isShortLived: true,
-        deadline,
-        signal: undefined,
-      };
-      snapshot = await CrossShardSnapshotHandle.open(this.#deps, options);
-    } catch (error) {
-      this.#separateSnapshotsUntil = this.#deps.turn.now() + SEPARATE_SNAPSHOTS_MS;
-      for (const { read, resolve, reject } of waiters) {
-        if (EraftError.is(error) && isRetryableRead(error)) {
-          read.snapshotError = error;
-          resolve(undefined);
-        } else reject(error);
-      }
-      return;
-    } finally {
-      this.#openingSnapshots.delete(shardSet);
-      this.#deps.turn.scheduleEnd();
-    }
-    const params = snapshot.readParams;
-    const serve = ({ read, resolve, reject }: SnapshotWaiter) =>
-      read.call.isSettled ? resolve(undefined) : this.#readRound(read, snapshot, params).then(resolve, reject);
-    await Promise.all(waiters.map(serve));
-    snapshot.close();
+    return new Promise((resolve, reject) =>
+      this.#snapshots.add({
+        call: read.call,
+        keys: read.keys,
+        hasLockedKey,
+        readFrom: (snapshot) => this.#readRound(read, snapshot, snapshot.readParams).then(resolve, reject),
+        onSkipped: () => resolve(undefined),
+        onOpenFailed: (error) => {
+          if (EraftError.is(error) && isRetryableRead(error)) {
+            read.snapshotError = error;
+            resolve(undefined);
+          } else reject(error);
+        },
+      }),
+    );
   }
 }
 

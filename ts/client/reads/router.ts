@@ -8,16 +8,19 @@ import type { Shard } from '../shard-map.js';
 import type { ReadCall } from './call.js';
 import { CrossShardReads, ShardReadCall } from './cross-shard-reads.js';
 import type { ReadBacklog, ReadParams, ReadPipeline, UnbatchedRead } from './pipeline.js';
+import { SnapshotQueue } from './snapshot-queue.js';
 
 export class ReadRouter {
   readonly #pipelines: PipelinePool<ReadPipeline>;
+  readonly #snapshots: SnapshotQueue;
   readonly #crossShard: CrossShardReads;
   readonly #backlog: ReadBacklog;
   readonly #deps: ClientDeps;
 
   constructor(deps: ClientDeps, pipelines: PipelinePool<ReadPipeline>, backlog: ReadBacklog) {
     this.#pipelines = pipelines;
-    this.#crossShard = new CrossShardReads(deps, pipelines, backlog);
+    this.#snapshots = new SnapshotQueue(deps, backlog);
+    this.#crossShard = new CrossShardReads(deps, pipelines, this.#snapshots);
     this.#backlog = backlog;
     this.#deps = deps;
     deps.shardMap.onChange(() => deps.turn.scheduleEnd());
@@ -38,7 +41,7 @@ export class ReadRouter {
   /** Reroutes the reads whose stale route has been replaced, and sends the queued ones. Called at the end of a turn. */
   flush(): void {
     if (this.#backlog.misrouted.size > 0) this.#deps.pending.excludeRerouteTime(() => this.#rerouteMisrouted());
-    this.#crossShard.flush();
+    this.#snapshots.flush();
     this.#pipelines.flush();
   }
 
@@ -73,6 +76,7 @@ export class ReadRouter {
       if (shard === undefined) this.#crossShard.submit(call, keys);
       else {
         const pipeline = this.#pipelines.getOrCreate(shard);
+        // The read was accepted earlier, so a full queue must not reject it now.
         pipeline.admit(/* isQueueHalfFull */ false);
         pipeline.enqueue(shard, call, keys, params);
       }
