@@ -1,8 +1,11 @@
 // Creates entries, and rejects collections where a call needs a value.
-import { type Bytes, copyBytes } from '../base/bytes.js';
+import { type Bytes, copyBytes, type OwnedBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { formatKey } from '../base/format-key.js';
 import type { CollectionType, Entry } from './key-value.js';
+
+/** An entry with its stored key and value, which no codec has decoded. */
+export type RawEntry = Entry<OwnedBytes, OwnedBytes>;
 
 /** Creates an entry. It has the properties `ttlMs` and `collection` only if they are defined. */
 export function createEntry<K, V>(

@@ -1,17 +1,14 @@
 // Reads keys at one point in time although they or their values exceed one frame, as a large MGET does. The keys are
 // read in parts, one after another, from a single cross-shard snapshot.
-import type { OwnedBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import type { ClientDeps } from '../deps.js';
+import type { RawEntry } from '../entry.js';
 import { RAW_ENTRIES, retain } from '../entry-codec.js';
-import type { Entry } from '../key-value.js';
 import type { PipelinePool } from '../pipeline.js';
 import type { Shard } from '../shard-map.js';
 import { ReadCall } from './call.js';
 import { CrossShardSnapshotHandle, snapshotScopeOf } from './cross-shard-snapshot.js';
 import type { ReadParams, ReadPipeline } from './pipeline.js';
-
-export type RawEntry = Entry<OwnedBytes, OwnedBytes>;
 
 /** Receives a key that exists. If it throws, the read fails. */
 export type OnEntry = (key: Buffer, entry: RawEntry) => void;
@@ -63,6 +60,7 @@ export class MultipartReads {
     }
   }
 
+  /** Reads the keys of one shard. If they or their values exceed a frame, reads each half of the keys in turn. */
   async #readShard(shard: Shard, keys: readonly Buffer[], params: ReadParams, receiver: Receiver): Promise<void> {
     assertWanted(receiver);
     let entries: (RawEntry | undefined)[];

@@ -2,119 +2,41 @@
 // consumed. With the `snapshot` option, all pages come from one point in time: from a read snapshot if the range
 // lies in one shard, and otherwise from a cross-shard snapshot.
 
-import type { Bytes, OwnedBytes } from '../../base/bytes.js';
+import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { EMPTY_RANGE, intersect, type KeyRange, rangeAfterKey, rangeAfterShard } from '../../base/key-range.js';
-import { wrongType } from '../../base/known-options.js';
-import { LIMITS } from '../../base/limits.js';
+import { KiB, LIMITS } from '../../base/limits.js';
 import { traced } from '../../base/tracing.js';
 import { encodeCloseReadSnapshot } from '../../proto/connection-frames.js';
 import { FRAME } from '../../proto/frame.js';
-import { CONSISTENCY } from '../../proto/read-batch.js';
 import { decodeScanPage, encodeScanRequest, type ScanSnapshot, SNAPSHOT } from '../../proto/scan-frames.js';
 import { malformed } from '../../proto/table-reader.js';
 import type { Channel } from '../channel.js';
 import type { ClientDeps } from '../deps.js';
-import { createEntry } from '../entry.js';
+import { createEntry, type RawEntry } from '../entry.js';
 import type { EntryCodec } from '../entry-codec.js';
 import type { Entry, Page, Scan, Scanned, ScanOptions, Snapshot, SnapshotOptions } from '../key-value.js';
-import {
-  CALL_OPTION_NAMES,
-  READ_OPTION_NAMES,
-  resolveReadMode,
-  validateFlag,
-  validateInteger,
-  validateOptionNames,
-  validateSignal,
-  validateTimeout,
-} from '../options.js';
+import { CALL_OPTION_NAMES, validateInteger, validateOptionNames } from '../options.js';
 import { BOUNDS } from '../range.js';
 import type { Shard } from '../shard-map.js';
 import { snapshotLost } from '../single-request.js';
 import { CrossShardSnapshotHandle } from './cross-shard-snapshot.js';
-import { encodeScanCursor, rangeAfterCursor } from './scan-cursor.js';
+import { encodeScanCursor } from './scan-cursor.js';
+import { parseScanOptions, type ScanPlan, SNAPSHOT_SCAN_OPTION_NAMES } from './scan-options.js';
 
 /** The number of entries that `Scan.page` returns if the scan has no limit. */
 const PAGE_LIMIT_DEFAULT = 100;
-const PAGE_BYTES_DEFAULT = 256 * 1024;
+const PAGE_BYTES_DEFAULT = 256 * KiB;
 /** Describes the request in error messages. */
 const PAGE_REQUEST = 'the request for a scan page';
 
-/** An internal option of scans, which sets `ScanRequest.query`. */
-export const QUERY = Symbol('query');
-
-/** The validated options of a scan. */
-interface ScanPlan {
-  readonly range: KeyRange;
-  readonly linearizable: boolean;
-  readonly minRevision: number;
-  readonly reverse: boolean;
-  readonly keysOnly: boolean;
-  readonly onInvalid: ScanOptions['onInvalid'];
-  readonly skipLocks: boolean;
-  readonly skipCollections: boolean;
-  readonly query: Uint8Array | undefined;
-  readonly snapshot: boolean;
-  /** Infinity if there is no limit. */
-  readonly limit: number;
-  readonly pageBytes: number | undefined;
-  readonly timeoutMs: number;
-  readonly signal: AbortSignal | undefined;
-}
-
+/** One response of a node. The page that `Scan.page` returns to the application may combine several responses. */
 interface RawPage {
   readonly entries: readonly RawEntry[];
   readonly revision: number;
   readonly hasMore: boolean;
   readonly snapshotId: number | undefined;
   readonly lastKey: Uint8Array | undefined;
-}
-
-const SNAPSHOT_SCAN_OPTION_NAMES = [
-  ...BOUNDS,
-  'reverse',
-  'limit',
-  'cursor',
-  'pageBytes',
-  'keysOnly',
-  'skipLocks',
-  'skipCollections',
-  'onInvalid',
-  ...CALL_OPTION_NAMES,
-];
-const OPTION_NAMES = [...new Set([...SNAPSHOT_SCAN_OPTION_NAMES, 'snapshot', ...READ_OPTION_NAMES])];
-
-function parseScanOptions(
-  codec: EntryCodec<unknown, unknown>,
-  options: (ScanOptions<unknown> & { [QUERY]?: Uint8Array }) | undefined,
-  timeoutMs: number,
-): ScanPlan {
-  validateOptionNames('scan', options, OPTION_NAMES);
-  if (options?.limit !== undefined) validateInteger(options.limit, 'limit', /* min */ 0);
-  const pageBytes = options?.pageBytes;
-  if (pageBytes !== undefined) validateInteger(pageBytes, 'pageBytes', /* min */ 1, LIMITS.scanPageBytesMax);
-  const mode = resolveReadMode(options);
-  const range = codec.encodeRange(options ?? {});
-  const reverse = validateFlag(options?.reverse, 'reverse');
-  const cursor = options?.cursor ?? undefined;
-  const onInvalid = options?.onInvalid;
-  if (onInvalid !== undefined && typeof onInvalid !== 'function') throw wrongType('onInvalid', 'a function', onInvalid);
-  return {
-    range: cursor === undefined ? range : rangeAfterCursor(range, cursor, codec.namespace, reverse),
-    linearizable: mode.consistency === CONSISTENCY.linearizable,
-    minRevision: mode.minRevision,
-    reverse,
-    keysOnly: validateFlag(options?.keysOnly, 'keysOnly'),
-    onInvalid,
-    skipLocks: validateFlag(options?.skipLocks, 'skipLocks'),
-    skipCollections: validateFlag(options?.skipCollections, 'skipCollections'),
-    query: options?.[QUERY],
-    snapshot: validateFlag(options?.snapshot, 'snapshot'),
-    limit: options?.limit ?? Number.POSITIVE_INFINITY,
-    pageBytes,
-    timeoutMs: validateTimeout(options?.timeoutMs, timeoutMs),
-    signal: validateSignal(options),
-  };
 }
 
 /** Returns undefined for an entry that was passed to `onInvalid`. */
@@ -175,8 +97,6 @@ interface FetchedPage {
   readonly shard: Shard;
   readonly generation: number;
 }
-
-type RawEntry = Entry<OwnedBytes, OwnedBytes>;
 
 /** Decodes a page and copies its entries, because the frame is valid only during the call. */
 function copyPage(body: Uint8Array, limit: number, snapshot: ScanSnapshot): RawPage {
@@ -241,14 +161,18 @@ export class Scanner {
       },
       pages: () => ({ [Symbol.asyncIterator]: pages }),
       page: async () => {
-        const { entries, cursor } = await this.#readPage(getPlan(), codec.namespace, explicit);
+        const { entries, cursor } = await this.#readCursorPage(getPlan(), codec.namespace, explicit);
         return { entries: decodeAll(entries), cursor };
       },
     };
   }
 
   /** Implements `Scan.page`. It reads one entry more than it returns, so that the last page has no cursor. */
-  async #readPage(plan: ScanPlan, namespace: Bytes, explicit: ExplicitSnapshot | undefined): Promise<Page<RawEntry>> {
+  async #readCursorPage(
+    plan: ScanPlan,
+    namespace: Bytes,
+    explicit: ExplicitSnapshot | undefined,
+  ): Promise<Page<RawEntry>> {
     const limit = Number.isFinite(plan.limit) ? plan.limit : PAGE_LIMIT_DEFAULT;
     validateInteger(limit, 'the limit of a page', /* min */ 1);
     const entries: RawEntry[] = [];
@@ -377,8 +301,8 @@ export class Scanner {
   async #fetchPageFromShard(plan: ScanPlan, state: ScanState, shard: Shard, deadline: number): Promise<FetchedPage> {
     const limit = Math.min(state.limitLeft, LIMITS.scanPageEntriesMax);
     const { linearizable, pageBytes = PAGE_BYTES_DEFAULT } = plan;
-    const unnamed = plan.snapshot ? SNAPSHOT.open : SNAPSHOT.none;
-    const snapshot: ScanSnapshot = state.readSnapshot ? { type: 'existing', id: state.readSnapshot.id } : unnamed;
+    const newSnapshot = plan.snapshot ? SNAPSHOT.open : SNAPSHOT.none;
+    const snapshot: ScanSnapshot = state.readSnapshot ? { type: 'existing', id: state.readSnapshot.id } : newSnapshot;
     const lastPageRevision = state.lastPage?.group === shard.group ? state.lastPage.revision : 0;
     const minRevision = Math.max(plan.minRevision, lastPageRevision);
     const { first, end } = intersect(state.range, shard);

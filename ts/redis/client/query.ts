@@ -3,7 +3,7 @@
 import { EraftError } from '../../base/errors.js';
 import { formatKey } from '../../base/format-key.js';
 import type { CollectionType, KeyValue, ReadOptions } from '../../client/key-value.js';
-import { QUERY } from '../../client/reads/scan.js';
+import { QUERY } from '../../client/reads/scan-options.js';
 import { encodeLists } from '../../proto/byte-lists.js';
 import { decodeQueryResult } from '../../proto/scan-frames.js';
 import { decodeReply, encodeWord } from './commands.js';

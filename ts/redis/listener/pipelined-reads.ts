@@ -8,7 +8,8 @@
 // Assumes: no read command starts while earlier ones are in flight (command-order.ts).
 // Tested:  test/integration/redis/pipelined-reads.test.ts
 import { EraftError } from '../../base/errors.js';
-import { exceedsFrame, halvesOf, type OnEntry, type RawEntry } from '../../client/reads/multipart-reads.js';
+import type { RawEntry } from '../../client/entry.js';
+import { exceedsFrame, halvesOf, type OnEntry } from '../../client/reads/multipart-reads.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
 
