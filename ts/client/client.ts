@@ -162,7 +162,7 @@ export class Client extends KeyValueClient {
         endpoints: parseEndpoints(endpoints),
         cluster: options.cluster || undefined,
         name: options.name ?? '',
-        connectTimeoutMs: validateTimeout(
+        slowConnectMs: validateTimeout(
           options.connectTimeoutMs,
           CLIENT_DEFAULTS.connectTimeoutMs,
           'connectTimeoutMs',

@@ -54,7 +54,7 @@ async function createConnectedTransport() {
     };
   };
   const listener = { onConnected: noop, onDisconnected: noop, onConnectFailed: noop, onLeader: noop, onEnded: noop };
-  const options = { endpoints: ['node:1'], cluster: undefined, name: '', connectTimeoutMs: 1_000, silenceMs: 1_000 };
+  const options = { endpoints: ['node:1'], cluster: undefined, name: '', slowConnectMs: 1_000, silenceMs: 1_000 };
   const transport = new NetworkTransport(
     { ...options, clock, random: () => 0.5, dial },
     { ...listener, onPermanentFailure: noop },

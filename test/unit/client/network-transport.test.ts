@@ -36,7 +36,7 @@ test('after a leader change, clients reconnect gradually and use the old node un
       endpoints: ['replica:1'],
       cluster: undefined,
       name: '',
-      connectTimeoutMs: 1_000,
+      slowConnectMs: 1_000,
       silenceMs: 60_000,
     };
     const listener = { onConnected: noop, onDisconnected: noop, onConnectFailed: noop, onLeader: noop, onEnded: noop };
@@ -82,7 +82,7 @@ test('a member list from a node without a leader does not remove known endpoints
     return { send: noop, ping: noop, close: noop, terminate: noop };
   };
   const listener = { onConnected: noop, onDisconnected: noop, onConnectFailed: noop, onLeader: noop, onEnded: noop };
-  const options = { endpoints: ['old:1'], cluster: undefined, name: '', connectTimeoutMs: 1_000, silenceMs: 60_000 };
+  const options = { endpoints: ['old:1'], cluster: undefined, name: '', slowConnectMs: 1_000, silenceMs: 60_000 };
   const transport = new NetworkTransport(
     { ...options, clock, random: () => 0.5, dial },
     { ...listener, onPermanentFailure: noop },
@@ -119,7 +119,7 @@ test('a pinned connection stays on its node, and moves to the leader after it is
     endpoints: ['replica:1'],
     cluster: undefined,
     name: '',
-    connectTimeoutMs: 1_000,
+    slowConnectMs: 1_000,
     silenceMs: 60_000,
   };
   const onConnected = (_: unknown, address: string): void => void connected.push(address);
@@ -176,7 +176,7 @@ test('the client leaves a removed node even if the first attempt fails, and is n
     endpoints: ['replica:1'],
     cluster: undefined,
     name: '',
-    connectTimeoutMs: 1_000,
+    slowConnectMs: 1_000,
     silenceMs: 60_000,
   };
   const onConnected = (_: unknown, address: string): void => void connected.push(address);
@@ -219,7 +219,7 @@ for (const [incompatible, expected] of [
       endpoints: ['configured:1'],
       cluster: undefined,
       name: '',
-      connectTimeoutMs: 1_000,
+      slowConnectMs: 1_000,
       silenceMs: 60_000,
     };
     const transport = new NetworkTransport(
@@ -251,7 +251,7 @@ test('removing a certificate authority ends a handshake that is in progress', as
     return noop;
   };
   const listener = { onDisconnected: noop, onConnectFailed: noop, onLeader: noop, onEnded: noop };
-  const options = { endpoints: ['node:1'], cluster: undefined, name: '', connectTimeoutMs: 1_000, silenceMs: 60_000 };
+  const options = { endpoints: ['node:1'], cluster: undefined, name: '', slowConnectMs: 1_000, silenceMs: 60_000 };
   const transport = new NetworkTransport(
     { ...options, clock, random: () => 0.5, dial, tls: { watch } as TlsContext },
     { ...listener, onConnected: ({ node }) => void connected.push(node), onPermanentFailure: noop },
@@ -279,7 +279,7 @@ test('an endpoint that never responds does not delay the connection to one that 
       endpoints: ['silent:1', 'live:2'],
       cluster: undefined,
       name: '',
-      connectTimeoutMs: 2_000,
+      slowConnectMs: 2_000,
       silenceMs: 60_000,
       clock,
       random: seededRandom(1),

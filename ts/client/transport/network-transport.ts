@@ -123,7 +123,7 @@ export class NetworkTransport implements ClientTransport {
   readonly #leaderConnections: LeaderConnections;
   /** The socket that becomes the main connection if its handshake succeeds. */
   #diallingSocket: NodeSocket | undefined;
-  /** The oldest attempt for each address that has exceeded `connectTimeoutMs`, and may still succeed. */
+  /** The oldest attempt for each address that has exceeded `slowConnectMs`, and may still succeed. */
   readonly #slowSockets = new Map<string, NodeSocket>();
   #leader: Leader | undefined;
   /** The index of the next endpoint to dial. */
@@ -372,9 +372,9 @@ export class NetworkTransport implements ClientTransport {
   }
 
   #createSocket(address: string, events: SocketEvents, features?: Features): NodeSocket {
-    const { clock, name, connectTimeoutMs, silenceMs, dial, tls } = this.#options;
+    const { clock, name, slowConnectMs, silenceMs, dial, tls } = this.#options;
     return new NodeSocket(
-      { address, cluster: this.#clusterId, name, connectTimeoutMs, silenceMs, clock, dial, tls, features },
+      { address, cluster: this.#clusterId, name, slowConnectMs, silenceMs, clock, dial, tls, features },
       events,
     );
   }

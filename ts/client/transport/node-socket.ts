@@ -22,8 +22,8 @@ import { SOCKET_PATH } from './endpoints.js';
 import { HandshakeRejectedError } from './handshake.js';
 import { WebSocketClient, type WebSocketEvents, type WebSocketOptions } from './web-socket.js';
 
-/** A slow connection attempt goes on in the background, until it has taken this many times `connectTimeoutMs`. */
-const SLOW_CONNECT_FACTOR = 10;
+/** A slow connection attempt goes on in the background, until it has taken this many times `slowConnectMs`. */
+const CONNECT_TIMEOUT_FACTOR = 10;
 
 /** A message-oriented connection: a WebSocket, or a simulated one in tests. */
 export interface MessageSocket {
@@ -67,7 +67,7 @@ export interface SocketOptions {
   /** The client's name, for the node's log. */
   readonly name: string;
   /** The time after which an attempt without the node's welcome frame is reported as slow. */
-  readonly connectTimeoutMs: number;
+  readonly slowConnectMs: number;
   /** The node is pinged after this long without traffic, and disconnected if it stays silent for as long again. */
   readonly silenceMs: number;
   readonly clock: Clock;
@@ -79,7 +79,7 @@ export interface SocketOptions {
 
 export interface SocketEvents {
   onWelcome(socket: NodeSocket, welcome: Welcome): void;
-  /** Reports that `connectTimeoutMs` has passed. The attempt continues, unless the socket is closed. */
+  /** Reports that `slowConnectMs` has passed. The attempt continues, unless the socket is closed. */
   onSlow?(socket: NodeSocket, reason: EraftError): void;
   /** Delivers a frame that arrived after the handshake. The bytes of `frame` are valid only during the call. */
   onFrame(socket: NodeSocket, frame: Uint8Array): void;
@@ -97,7 +97,7 @@ export class NodeSocket {
   /** The frames that wait for `uncork`. Undefined unless the socket is corked. */
   #corkedFrames: Uint8Array[] | undefined;
   #isClosed = false;
-  /** The connect timeout until the handshake is complete, and then the next liveness check. */
+  /** Until the handshake is complete, it reports slowness and then the timeout. Later it runs the liveness checks. */
   #timer: Timer | undefined;
   /** True if anything has arrived since the last liveness check. */
   #hasReceived = false;
@@ -108,11 +108,11 @@ export class NodeSocket {
     this.#options = options;
     this.#events = events;
     this.#socket = this.#dial();
-    const { clock, connectTimeoutMs } = options;
-    const extraMs = Math.min((SLOW_CONNECT_FACTOR - 1) * connectTimeoutMs, TIMEOUT_MS_MAX);
-    this.#timer = clock.after(connectTimeoutMs, () => {
-      this.#timer = clock.after(extraMs, () => this.fail(this.#timeoutError(connectTimeoutMs + extraMs)));
-      events.onSlow?.(this, this.#timeoutError(connectTimeoutMs));
+    const { clock, slowConnectMs } = options;
+    const extraMs = Math.min((CONNECT_TIMEOUT_FACTOR - 1) * slowConnectMs, TIMEOUT_MS_MAX);
+    this.#timer = clock.after(slowConnectMs, () => {
+      this.#timer = clock.after(extraMs, () => this.fail(this.#timeoutError(slowConnectMs + extraMs)));
+      events.onSlow?.(this, this.#timeoutError(slowConnectMs));
     });
   }
 
@@ -164,6 +164,7 @@ export class NodeSocket {
   #dial(): MessageSocket {
     const { address, cluster, name, dial, tls, features = 0n } = this.#options;
     return dial(
+      // Redis replies are the largest frames that a node sends.
       { address, tls, path: SOCKET_PATH, messageBytesMax: LIMITS.redisFrameBytesMax },
       {
         onOpen: () => {
