@@ -7,6 +7,8 @@ import { NEVER } from './queue-progress.js';
 
 /** If queuing or rerouting calls blocks the event loop for this long, that time does not count against timeouts. */
 const BLOCKED_MS_MIN = 250;
+/** `Call.extendDeadlineIfWaiting` acts once less than this fraction of the call's timeout is left. */
+const EXTEND_BELOW_FRACTION = 0.8;
 
 /** The queue or batch that currently holds a call. */
 export interface CallLocation {
@@ -63,7 +65,7 @@ export abstract class Call {
 
   /** Like `extendDeadline`, but skips the lookup in the usual case that most of the timeout is left. */
   extendDeadlineIfWaiting(now: number): void {
-    if (this.deadline - now < 0.8 * (this.queueTimeoutMs ?? 0)) this.extendDeadline();
+    if (this.deadline - now < EXTEND_BELOW_FRACTION * (this.queueTimeoutMs ?? 0)) this.extendDeadline();
   }
 
   /** Creates the error with which the call is rejected at its deadline. */
@@ -319,7 +321,10 @@ export class PendingCalls {
 
 /** Creates the error for a call whose signal was aborted. */
 export function abortError(signal: AbortSignal, outcome: Outcome | undefined): EraftError {
-  return new EraftError('ERAFT_ABORTED', `the call was aborted; ${describeEffect(outcome)}`, { cause: signal.reason, outcome });
+  return new EraftError('ERAFT_ABORTED', `the call was aborted; ${describeEffect(outcome)}`, {
+    cause: signal.reason,
+    outcome,
+  });
 }
 
 /** Creates the error for calls that are made after the client or store was closed. */
@@ -328,7 +333,9 @@ export function closedError(): EraftError {
 }
 
 export function closedWhilePendingError(outcome: Outcome | undefined): EraftError {
-  return new EraftError('ERAFT_CLOSED', `the store was closed before the call completed; ${describeEffect(outcome)}`, { outcome });
+  return new EraftError('ERAFT_CLOSED', `the store was closed before the call completed; ${describeEffect(outcome)}`, {
+    outcome,
+  });
 }
 
 function describeEffect(outcome: Outcome | undefined): string {

@@ -57,10 +57,10 @@ const REQUEST_ID_MAX = 0xffff_ffff;
 const HEADER_TIMEOUT_MS_MAX = 0xffff_ffff;
 
 /**
- * The timeout that is sent to the node is up to this much shorter than the caller's, so that the node's error arrives
- * in time.
+ * The timeout that is sent to the node is shorter than the caller's, so that the node's error arrives in time. The
+ * margin is a tenth of the timeout, but at most this long.
  */
-const ERROR_MARGIN_MS = 250;
+const ERROR_MARGIN_MS_MAX = 250;
 
 /** Multiplexes all requests of a client over one transport, and passes leader hints from responses to the transport. */
 export class Channel implements TransportEvents {
@@ -139,7 +139,7 @@ export class Channel implements TransportEvents {
       this.#lastRequestId = this.#lastRequestId === REQUEST_ID_MAX ? 1 : this.#lastRequestId + 1;
     } while (this.#handlers.has(this.#lastRequestId));
     // Give the node a shorter timeout, so that it can report the cause while the caller is still waiting.
-    const serverTimeoutMs = timeoutMs - Math.min(timeoutMs / 10, ERROR_MARGIN_MS);
+    const serverTimeoutMs = timeoutMs - Math.min(timeoutMs / 10, ERROR_MARGIN_MS_MAX);
     const timeoutMsMax = kind === FRAME.watch ? HEADER_TIMEOUT_MS_MAX : this.#attemptTimeoutMs;
     const headerTimeoutMs = Math.max(1, Math.min(Math.ceil(serverTimeoutMs), timeoutMsMax));
     writeFrameHeader(frame, /* offset */ 0, kind, group, this.#lastRequestId, headerTimeoutMs);
@@ -251,17 +251,8 @@ export class Channel implements TransportEvents {
 
   #dispatch(frame: Uint8Array): void {
     const { kind, group, request: requestId } = readFrameHeader(frame);
-    // An unsolicited notice of a group's leader. The transport may send to that leader directly, or reconnect to it.
     if (kind === FRAME.leader) {
-      const { target, endpoints, removed } = decodeLeader(frameBody(frame));
-      if (group !== META_GROUP) {
-        if (target !== undefined) this.#transport.setShardLeader?.(group, target);
-        return;
-      }
-      // A node that knows no leader may not know all endpoints either.
-      this.#transport.updateEndpoints?.(endpoints, /* isComplete */ target !== undefined);
-      if (target === undefined) this.#transport.reportNoLeader?.();
-      else this.#transport.followLeader?.({ ...target, removed });
+      this.#onLeaderNotice(group, frameBody(frame));
       return;
     }
     const handler = this.#handlers.get(requestId);
@@ -285,8 +276,21 @@ export class Channel implements TransportEvents {
     }
   }
 
+  /** A node announces a group's leader unasked. The transport may send to that leader directly, or reconnect to it. */
+  #onLeaderNotice(group: number, body: Uint8Array): void {
+    const { target, endpoints, removed } = decodeLeader(body);
+    if (group !== META_GROUP) {
+      if (target !== undefined) this.#transport.setShardLeader?.(group, target);
+      return;
+    }
+    // A node that knows no leader may not know all endpoints either.
+    this.#transport.updateEndpoints?.(endpoints, /* isComplete */ target !== undefined);
+    if (target === undefined) this.#transport.reportNoLeader?.();
+    else this.#transport.followLeader?.({ ...target, removed });
+  }
+
   #deliver(requestId: number, handler: ResponseHandler, body: Uint8Array): void {
-    // The handler may send a request that ends the connection. This one must not be reported as lost then.
+    // The handler may send a request that ends the connection. The answered request must not count as lost then.
     this.#handlers.remove(requestId);
     try {
       handler.onResponse(body);

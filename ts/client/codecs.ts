@@ -4,7 +4,7 @@ import type { TupleItem } from 'fdb-tuple';
 import { assertBytes, type OwnedBytes, typeName } from '../base/bytes.js';
 import * as cbor from './cbor-library.js';
 import type { Codec, Encoding, EncodingName, Schema, Tuple } from './key-value.js';
-import { keepStrippedFields } from './stripped-fields.js';
+import { keepStrippedFields, STRING_OR_NUMBER } from './stripped-fields.js';
 import { pack, unpack } from './tuple-layer.js';
 
 const STRICT_UTF8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
@@ -19,9 +19,12 @@ export const UTF8_CODEC: Codec<string> = {
   decode: (bytes) => STRICT_UTF8.decode(bytes),
 };
 
+/** A codec that does not preserve order. `EntryCodec` refuses it for keys, and names `unorderedFormat` in the error. */
+type ValueOnlyCodec = Codec<unknown> & { readonly unorderedFormat: string };
+
 // JSON.
 
-export const JSON_CODEC: Codec<unknown> & { readonly unorderedFormat: string } = {
+export const JSON_CODEC: ValueOnlyCodec = {
   unorderedFormat: 'JSON',
   encode: (value) => stringify(value, /* allowsToJson */ false),
   decode: (bytes) => parseExactly(STRICT_UTF8.decode(bytes)),
@@ -30,10 +33,10 @@ export const JSON_CODEC: Codec<unknown> & { readonly unorderedFormat: string } =
 /** Like `JSON.parse`, but throws where it would round an integer, such as a 64-bit id that another language wrote. */
 function parseExactly(text: string): unknown {
   const value = JSON.parse(text);
-  // Every integer of up to 15 digits is exact. The loop matches whole strings too, in order to skip their digits.
+  // Every integer of up to 15 digits is exact.
   if (!/(?:^|[\s,:[])-?\d{16}/.test(text)) return value;
-  for (const [token] of text.matchAll(/"[^"\\]*(?:\\.[^"\\]*)*"|\d[\d.eE+-]*/g)) {
-    if (/^\d{16,}$/.test(token) && String(Number(token)) !== token)
+  for (const [token] of text.matchAll(STRING_OR_NUMBER)) {
+    if (/^-?\d{16,}$/.test(token) && String(Number(token)) !== token)
       throw new RangeError('it has an integer that a JavaScript number cannot preserve; store that as a string');
   }
   return value;
@@ -141,10 +144,11 @@ const CBOR_ENCODING = {
 const CBOR_DECODING = {
   rejectDuplicateMapKeys: true,
   rejectInvalidUtf8: true,
+  // RFC 8949, section 3.4: tag 1 is a time in seconds, and tags 2 and 3 are positive and negative big integers.
   tags: { 1: decodeCborDate, 2: cbor.bigIntDecoder, 3: cbor.bigNegIntDecoder },
 };
 
-const CBOR_CODEC: Codec<unknown> & { readonly unorderedFormat: string } = {
+const CBOR_CODEC: ValueOnlyCodec = {
   unorderedFormat: 'CBOR',
   encode(value) {
     const bytes = cbor.encode(value, CBOR_ENCODING); // This call rejects cycles, so the search below ends.
@@ -220,10 +224,10 @@ export const codecs = {
    * Stores values as JSON text. A write rejects with a `TypeError` if JSON would change the value, as it does for
    * `NaN` or an instance of a class, such as `Map`, or `Date` without a schema.
    *
-   * @param schema - Validates the parsed JSON on every read, and before every write. Its output is what is stored, so
-   *   fields that it removes are not, except those that a transaction has read ({@link Transaction.put}). With a
-   *   schema, objects that have a `toJSON` method are accepted, because the schema can convert them back. Without one,
-   *   `T` is checked only by the compiler.
+   * @param schema - Validates the parsed JSON on every read, and before every write. A write stores the schema's
+   *   output, without the fields that the schema removes; {@link Transaction.put} describes an exception. With a
+   *   schema, objects that have a `toJSON` method are accepted, because the schema can convert them back. Without a
+   *   schema, `T` is checked only by the compiler.
    */
   json<T = unknown>(schema?: Schema<T>): Codec<T> {
     if (schema === undefined) return JSON_CODEC as Codec<T>;
@@ -235,6 +239,7 @@ export const codecs = {
       encode(value) {
         const text = stringify(value, /* allowsToJson */ true);
         const normalized = normalize(text);
+        // Reads apply the schema again, so it must leave its own output unchanged.
         let cause: unknown;
         try {
           if (normalized === text || normalized === normalize(normalized)) return normalized;

@@ -3,7 +3,7 @@
 import type { ReadableStream } from 'node:stream/web';
 import { backupStream } from '../backup/client.js';
 import { type Clock, type Random, systemClock, withErrorHandler } from '../base/clock.js';
-import { LIMITS } from '../base/limits.js';
+import { LIMITS, MiB } from '../base/limits.js';
 import type { TraceSource } from '../base/tracing.js';
 import { type Compaction, decodeCompactReply, encodeCompactRequest } from '../proto/compaction.js';
 import { FRAME } from '../proto/frame.js';
@@ -13,16 +13,15 @@ import { type Cluster, ClusterAdmin } from './admin/cluster.js';
 import { AdminRequests } from './admin/requests.js';
 import { UserAdmin, type Users } from './admin/users.js';
 import { PendingCalls } from './call.js';
-import { ClientLifecycle } from './lifecycle.js';
-import { Turn } from './turn.js';
 import { Channel } from './channel.js';
 import { type ClientTransport, LOCAL_LIMITS } from './client-transport.js';
 import { RAW_ENTRIES } from './entry-codec.js';
+import { InflightLimiter } from './flow-control.js';
 import type { CallOptions, Encoding, RedisOptions, RedisReply, RedisWord } from './key-value.js';
+import { ClientLifecycle } from './lifecycle.js';
 import { LockClient } from './lock.js';
 import { validateOptionNames, validateTimeout } from './options.js';
 import { type Lane, PipelinePool } from './pipeline.js';
-import { InflightLimiter } from './flow-control.js';
 import { CachedReadBudget, type CachedReader } from './reads/cached-read-budget.js';
 import { MultipartReads } from './reads/multipart-reads.js';
 import { ReadBacklog, ReadPipeline } from './reads/pipeline.js';
@@ -32,15 +31,16 @@ import { ClientShardMap, type Shard } from './shard-map.js';
 import { SingleRequests } from './single-request.js';
 import { TransactionBackend } from './transaction/backend.js';
 import { TransactionRunner } from './transaction/runner.js';
+import { Turn } from './turn.js';
 import { TypedHandle } from './typed-handle.js';
 import { ChangeLogClient } from './watch/change-log.js';
 import { ChangePoller } from './watch/poller.js';
 import { Watcher } from './watch/watch.js';
 import { WriteBacklog } from './writes/batch-queue.js';
 import { DependencyQueue } from './writes/dependency-queue.js';
+import { IsolatedShards } from './writes/isolated-shards.js';
 import { WritePipeline } from './writes/pipeline.js';
 import { WriteRouter } from './writes/router.js';
-import { IsolatedShards } from './writes/isolated-shards.js';
 
 export interface KeyValueClientOptions {
   readonly transport: ClientTransport;
@@ -82,8 +82,8 @@ export interface KeyValueClientOptions {
   /** The maximum size in bytes of the write queue, and likewise of the read queue. Default: 64 MiB. */
   readonly queueBytesMax?: number | undefined;
   /**
-   * Returns true while the node holds large responses back. A limited number of reads of one key are then sent alone,
-   * so that small ones do not wait with large ones.
+   * Returns true while the node holds large responses back. A limited number of single-key reads then each get their
+   * own batch, so that the read of a small value does not wait for a large value in the same batch.
    */
   readonly isolatesReads?: () => boolean;
   /** Called once if an assertion fails. The client has then rejected all calls, and accepts no more. */
@@ -93,7 +93,7 @@ export interface KeyValueClientOptions {
 export const CALL_DEFAULTS = {
   timeoutMs: 5_000,
   queueCommandsMax: 131_072,
-  queueBytesMax: 64 * 1024 * 1024,
+  queueBytesMax: 64 * MiB,
 } as const;
 
 const UNLIMITED_QUEUES = { queueCommandsMax: Number.POSITIVE_INFINITY, queueBytesMax: Number.POSITIVE_INFINITY };
@@ -206,7 +206,8 @@ export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['byt
    * Releases held locks, ends watches, waits for pending calls and closes the store. Later calls reject with
    * `ERAFT_CLOSED`, and so does a `transaction` that has not begun to commit. Idempotent.
    *
-   * It first stops the callbacks of `elect`, and accepts calls until they have ended. So they must not await it.
+   * It first stops the callbacks of `elect`, and accepts calls until they have ended. A callback must therefore not
+   * await `close`.
    *
    * @param options.timeoutMs - How long to wait for pending calls, in milliseconds. Calls that are still pending then
    *   reject with `ERAFT_CLOSED`. Default: until no queue has advanced for the `timeoutMs` of the store or client.
@@ -233,7 +234,7 @@ function createComponents(options: KeyValueClientOptions) {
   const onException = (error: unknown): void => lifecycle.onException(error);
   const clock = withErrorHandler(options.clock ?? systemClock({ keepAlive: false }), onException);
   const keepAliveClock = withErrorHandler(options.keepAliveClock ?? systemClock({ keepAlive: true }), onException);
-  // Secrets and lock ids must not come from `Math.random`.
+  // Unlike `random`, this has no default, because secrets and lock ids must not come from `Math.random`.
   const secretRandom = options.random;
 
   // These limits apply until the node has reported its own.
@@ -255,7 +256,14 @@ function createComponents(options: KeyValueClientOptions) {
   const inflight = new InflightLimiter(framesMax, hasSeveralGroups);
   const dependencies = new DependencyQueue(channel, backlog, inflight.progress);
   const { sessionBatchesMax = LIMITS.sessionWindow } = options;
-  const writeDeps = { sessionBatchesMax, backlog, inflight, dependencies, isolatedShards: new IsolatedShards(), ...deps };
+  const writeDeps = {
+    sessionBatchesMax,
+    backlog,
+    inflight,
+    dependencies,
+    isolatedShards: new IsolatedShards(),
+    ...deps,
+  };
   const createWritePipeline = (shard: Shard, lane: Lane) => new WritePipeline(writeDeps, shard, lane);
   const writePipelines = new PipelinePool(turn, createWritePipeline, () => channel.isUp && !inflight.isFull);
   const writes = new WriteRouter(writeDeps, writePipelines);

@@ -37,13 +37,14 @@ const RENEW_FRACTION = 0.25;
 /** Without a confirmed renewal, the holder considers the lock lost after this fraction of the TTL. */
 const VALID_FRACTION = 0.8;
 const RETRY_DELAY_MS = 50;
-/**
- * A grant is late if it arrives more than half of the TTL after the request was sent. The lock is then requested again.
- * Other clients stay blocked during these retries, so their number is limited.
- */
+/** A grant is late if it takes this fraction of the TTL to arrive. The lock is then requested again. */
+const LATE_FRACTION = 0.5;
+/** Other clients stay blocked during the retries after late grants, so their number is limited. */
 const LATE_GRANTS_MAX = 3;
 /** The longest timeout of one long-poll request. */
 const POLL_MS_MAX = 20_000;
+/** A long poll times out this much later than its wait ends, so that the waiter's own timer normally ends the wait. */
+const POLL_MARGIN_MS = 4_000;
 const OPTION_NAMES = ['ttlMs', 'value', 'wait', 'signal', 'timeoutMs'];
 /** The fixed fields of a waiter's long-poll requests. */
 const WAITER_POLL = {
@@ -66,7 +67,7 @@ export interface LockGrant {
   readonly validMs: number;
 }
 
-interface LockDeps extends ClientCore {
+interface LockDeps extends Pick<ClientCore, 'clock' | 'lifecycle' | 'secretRandom' | 'timeoutMs'> {
   readonly changeLog: ChangeLogClient;
   /** The locks that this client holds or waits for, oldest first. */
   readonly acquisitions: Set<LockAcquisition>;
@@ -161,7 +162,7 @@ class LockAcquisition {
     void this.#end(
       new EraftError('ERAFT_CLOSED', 'the store was closed, which released its locks', { outcome: 'not-applied' }),
     );
-  /** The time until which the holder may rely on the lock. */
+  /** The time until which the holder may rely on the lock. `NEVER` until the lock is granted. */
   #validUntil = NEVER;
   #timers: readonly Timer[] = [];
   #unlockResult: Promise<unknown> | undefined;
@@ -213,7 +214,7 @@ class LockAcquisition {
    * waiter's place in the queue.
    *
    * If another client has the lock, the command's result is the current end of the change log, from which to wait.
-   * A result without a fencing token counts as a late grant.
+   * Any other result without a fencing token counts as a late grant.
    */
   async #waitForGrant(idAndValue: Uint8Array, deadline: number, shouldWait: boolean): Promise<number> {
     let isTaken = false;
@@ -228,7 +229,7 @@ class LockAcquisition {
         isTaken = true;
         if (!shouldWait) break;
         await this.#waitUntilAvailable(result.logEnd, Math.min(deadline, sentAt + RENEW_FRACTION * this.#ttlMs));
-      } else if (result.type === 'fencingToken' && this.#deps.clock.now() - sentAt < this.#ttlMs / 2) {
+      } else if (result.type === 'fencingToken' && this.#deps.clock.now() - sentAt < LATE_FRACTION * this.#ttlMs) {
         this.#extendValidity(sentAt);
         return result.token;
       } else if (++lateGrants === LATE_GRANTS_MAX) {
@@ -252,8 +253,11 @@ class LockAcquisition {
 
   /**
    * Long-polls the shard's change log until the lock is free for this waiter, the shard splits, or `deadline` is
-   * reached. The shard tells the first waiter with a change whose key is its id, and which has the holder's
-   * token unless the lock is free. That waiter then watches the lock's key, to also see an ordinary delete.
+   * reached.
+   *
+   * When a waiter becomes first in the queue, the shard logs a `lockAvailable` change with the waiter's id as its key.
+   * If that change names a holder, the waiter then waits for the deletion of the lock's key, which covers a release, an
+   * expiry and an ordinary `delete`.
    */
   async #waitUntilAvailable(position: ChangeLogPosition, deadline: number): Promise<void> {
     const waitController = new AbortController();
@@ -265,8 +269,7 @@ class LockAcquisition {
     const poll = (key: Uint8Array, kind: number, from: number): Promise<ChangePage> =>
       this.#deps.changeLog.fetchChanges(
         { ...position, ...resolveRange({ gte: key, lte: key }), ...WAITER_POLL, kinds: 1 << kind, position: from },
-        // The request's deadline is a little later than the timer above, so that the timer normally ends the wait.
-        Math.min(deadline + POLL_MS_MAX / 5, this.#deps.clock.now() + POLL_MS_MAX),
+        Math.min(deadline + POLL_MARGIN_MS, this.#deps.clock.now() + POLL_MS_MAX),
         waitController.signal,
       );
     try {
@@ -365,7 +368,8 @@ class LockAcquisition {
     if (this.#unlockResult === undefined) {
       const unlock = createCommand(COMMAND.unlock, this.#name, this.#id);
       const timeoutMs = Math.min(this.#deps.timeoutMs, this.#ttlMs);
-      // A failed acquisition gets no exemption from the queue's limits, or retries on a stalled shard would fill it.
+      // `queueCommand` ignores the limits of the write queue. A failed acquisition must respect them, or an application
+      // that retries on a stalled shard would fill the queue with unlock commands.
       const result = hasAcquireFailed
         ? this.#deps.changeLog.submitCommand(unlock, this.#deps.clock.now() + timeoutMs)
         : this.#deps.changeLog.queueCommand(unlock, timeoutMs);

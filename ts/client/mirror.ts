@@ -2,10 +2,10 @@
 //
 // SAFETY: a mirror that is not stale has every write that was acknowledged more than `staleAfterMs` ago.
 // Claim:   the copy has all changes that were committed before `#confirmedAt`.
-// Why:     `#confirmedAt` is read first. A read then waits for the cross-shard transactions that have locked keys of
-//          the range, and a replicated command returns the end of each shard's change log, as ReadIndex does for the
-//          Raft log. `#confirmedAt` is stored only after the copy has all changes up to those ends. A silent watch
-//          alone would prove nothing, because a partitioned replica is silent too.
+// Why:     a *confirmation* first notes the time. A read then waits for the cross-shard transactions that have locked
+//          keys of the range, and a replicated command returns the end of each shard's change log, as ReadIndex does
+//          for the Raft log. The noted time becomes `#confirmedAt` only after the copy has all changes up to those
+//          ends. A silent watch alone would prove nothing, because a partitioned replica is silent too.
 // Assumes: the monotonic clock runs while the process is paused.
 // Tested:  test/unit/scenarios/mirror.test.ts
 import { EventEmitter } from 'node:events';
@@ -59,6 +59,8 @@ const RELOAD_BACKOFF = { initialMs: 100, maxMs: 15_000 };
 const SYNC_RETRY_MS = 50;
 /** How often a mirror is confirmed within `staleAfterMs`, so that one failed attempt does not make it stale. */
 const CONFIRMATIONS_PER_PERIOD = 3;
+/** Limits how often an overdue confirmation is attempted within the regular interval between two confirmations. */
+const ATTEMPTS_PER_INTERVAL_MAX = 10;
 
 interface MirrorDeps extends ClientDeps {
   readonly watcher: Watcher;
@@ -80,6 +82,7 @@ class RangeCopy<K, V> {
     this.#codec = codec;
   }
 
+  /** Updates the copy, and returns the decoded change. A key that becomes a Redis collection counts as deleted. */
   apply(raw: Extract<StoredChange, { type: 'put' | 'delete' }>): Change<K, V> {
     const id = toLatin1(raw.key);
     const old = this.slots.get(id);
@@ -92,6 +95,7 @@ class RangeCopy<K, V> {
     if (raw.type === 'delete' || raw.collection) return this.#codec.decodeChange({ key, revision });
     const change = this.#codec.decodeChange({ key, revision, value: raw.value.slice() });
     if (change.type !== 'put' && change.type !== 'invalid') return change;
+    // The key is held twice: as the index of its slot, and in the change.
     const bytes = 2 * key.length + raw.value.length + OVERHEAD_BYTES[change.type];
     this.slots.set(id, { change, bytes });
     this.bytes += bytes;
@@ -105,8 +109,9 @@ type MirrorState =
   | { readonly type: 'opening'; readonly timer: Timer }
   /** The copy has all changes up to the cursor of `lastBatch`. */
   | { readonly type: 'following'; readonly lastBatch: ChangeBatch<unknown, unknown> }
-  /** The start was stale, or the watch has failed. Reads use the old copy until a new one is complete. */
-  | { readonly type: 'reloading' | 'closed'; readonly reason: EraftError };
+  /** The first load was a stale read, or the watch has failed. Reads use the old copy until a new copy is complete. */
+  | { readonly type: 'reloading'; readonly reason: EraftError }
+  | { readonly type: 'closed'; readonly reason: EraftError };
 
 export class WatchedMirror<K, V> implements Mirror<K, V> {
   readonly #deps: MirrorDeps;
@@ -121,7 +126,7 @@ export class WatchedMirror<K, V> implements Mirror<K, V> {
   readonly #syncCalls = new Set<WaitingCall>();
   readonly #syncDeadlines: PendingCalls;
   /** Ends the pause between two confirmations. */
-  #idle = new AbortController();
+  #pause = new AbortController();
   #copy: RangeCopy<K, V>;
   #state: MirrorState;
   #confirmedAt = Number.NEGATIVE_INFINITY;
@@ -175,6 +180,7 @@ export class WatchedMirror<K, V> implements Mirror<K, V> {
     void this.#confirmUntilClosed();
   }
 
+  /** Loads the first copy from one replica, without a quorum. The opening timer replaces the timeout of the scan. */
   async #loadStale(): Promise<void> {
     const { signal } = this.#closed;
     const read = {
@@ -213,7 +219,7 @@ export class WatchedMirror<K, V> implements Mirror<K, V> {
       const call = new WaitingCall(this.#deps.clock.now() + timeoutMs, reject, withdraw, timeoutError, resolve);
       this.#syncCalls.add(call);
       this.#syncDeadlines.add(call, signal);
-      this.#idle.abort();
+      this.#pause.abort();
     });
   }
 
@@ -269,7 +275,7 @@ export class WatchedMirror<K, V> implements Mirror<K, V> {
 
   #end(reason: EraftError): void {
     this.#closed.abort(reason);
-    this.#idle.abort();
+    this.#pause.abort();
     this.#syncDeadlines.cancelAll(() => reason);
     this.#setState({ type: 'closed', reason });
   }
@@ -318,7 +324,8 @@ export class WatchedMirror<K, V> implements Mirror<K, V> {
         return await this.#watch();
       } catch (error) {
         if (this.#state.type === 'opening') throw error;
-        // A watch that found no quorum has already waited, and has loaded nothing.
+        // The backoff grows only while loads fail midway. A watch that found no quorum has already waited for its
+        // timeout, and has put no load on the cluster.
         if (this.#state.type === 'following' || (error as EraftError).code === 'ERAFT_UNAVAILABLE') failures = 0;
         lifecycle.assertOpen();
         this.#setState({ type: 'reloading', reason: error as EraftError });
@@ -374,9 +381,9 @@ export class WatchedMirror<K, V> implements Mirror<K, V> {
     const intervalMs = this.#staleAfterMs / CONFIRMATIONS_PER_PERIOD;
     while (!signal.aborted) {
       const dueInMs = this.#confirmedAt + intervalMs - clock.now();
-      this.#idle = new AbortController();
+      this.#pause = new AbortController();
       if (this.#syncCalls.size === 0)
-        await sleepUnlessAborted(clock, Math.max(dueInMs, intervalMs / 10), this.#idle.signal);
+        await sleepUnlessAborted(clock, Math.max(dueInMs, intervalMs / ATTEMPTS_PER_INTERVAL_MAX), this.#pause.signal);
       const startedAt = clock.now();
       const syncCalls = [...this.#syncCalls];
       if (this.#state.type === 'following' && (await this.#tryConfirm(startedAt + this.#staleAfterMs - intervalMs)))
@@ -414,7 +421,8 @@ export class WatchedMirror<K, V> implements Mirror<K, V> {
     const { clock, poller, scanner } = this.#deps;
     const applied = () =>
       this.#state.type === 'following' ? decodeCursor(this.#state.lastBatch.cursor, this.#range) : [];
-    // The first page of a snapshot waits for every lock in its range. A snapshot of one shard pauses no writes.
+    // The first page of a snapshot waits for every transaction lock in its range. Each shard gets its own snapshot,
+    // because a cross-shard snapshot would pause writes.
     for (const shard of applied()) {
       const timeoutMs = Math.max(1, Math.ceil(deadline - clock.now()));
       const firstKey = { ...boundsOf(shard), snapshot: true, limit: 1, keysOnly: true, timeoutMs, signal };

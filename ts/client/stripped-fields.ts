@@ -5,7 +5,8 @@ import { isDeepStrictEqual } from 'node:util';
 
 type JsonObject = Readonly<Record<string, unknown>>;
 
-const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+/** Finds the numbers of a JSON text. It matches whole strings too, so that their digits are not taken for numbers. */
+export const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 /** Other languages print a double with up to this many digits, even if fewer would identify it. */
 const DOUBLE_DIGITS_MAX = 17;
 
@@ -75,7 +76,10 @@ function hasChangedValues(stored: unknown, seen: unknown): boolean {
   return Object.keys(stored).some((name) => Object.hasOwn(seen, name) && hasChangedValues(stored[name], seen[name]));
 }
 
-/** Returns what `JSON.parse` makes of the numbers that no double can hold. The codec has refused long integers. */
+/**
+ * Returns the rounded values that `JSON.parse` yields for the numbers of `json` that are too large or have too many
+ * digits for a double. A shorter integer that would be rounded cannot occur, because decoding has rejected it.
+ */
 function roundedNumbersOf(json: string): Set<number> {
   const digitsOf = (number: string): string => number.replace(/e.*|\D/gi, '').replace(/^0+|0+$/g, '');
   const isRounded = (number: string): boolean =>
@@ -84,6 +88,7 @@ function roundedNumbersOf(json: string): Set<number> {
   return new Set(tokens.filter((token) => !token.startsWith('"') && isRounded(token)).map(Number));
 }
 
+/** Returns `value`. Throws if it contains one of the `rounded` numbers, which writing it back would change. */
 function requireExact<T>(value: T, path: string, rounded: ReadonlySet<unknown>): T {
   if (rounded.has(value)) throw cannotKeep(`the stored field ${path} has a number that JavaScript cannot represent`);
   if (rounded.size > 0 && typeof value === 'object' && value !== null)

@@ -14,6 +14,7 @@ import type { AdminCall, AdminRequests } from './requests.js';
 /** Bounds of the interval at which the progress is polled. */
 const POLL_MS_MIN = 5;
 const POLL_MS_MAX = 500;
+const POLL_GROWTH_FACTOR = 1.5;
 
 /** The result of {@link Cluster.rebuild}. */
 export interface Rebuild {
@@ -67,10 +68,11 @@ export async function rebuildReplica(
   return await pollUntilDone(call, shard, { type: 'rebuild', id: requests.randomJobId(), node, from });
 }
 
+/** Repeats `request`, whose id identifies the job, until the reply has a result. A check yields no `archive`. */
 async function pollUntilDone({ send, sleep }: AdminCall, group: number, request: ConsistencyRequest): Promise<Rebuild> {
   const description = `the ${request.type} of shard ${group}`;
   let archive: string | undefined;
-  for (let waitMs = POLL_MS_MIN; ; waitMs = Math.min(1.5 * waitMs, POLL_MS_MAX)) {
+  for (let waitMs = POLL_MS_MIN; ; waitMs = Math.min(POLL_GROWTH_FACTOR * waitMs, POLL_MS_MAX)) {
     const frame = encodeConsistencyRequest(request, group);
     const reply = await send(
       description,

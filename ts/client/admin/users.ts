@@ -23,6 +23,9 @@ import { type AdminRequests, awaitAdminChange } from './requests.js';
 
 export type { Rights, TokenInfo, TokenTimes, User, UserLimits, Whoami } from '../../proto/users.js';
 
+const TOKEN_SECRET_BYTES = 32;
+const CHANGE_ID_BYTES = 8;
+
 /** A newly issued token, including its secret. */
 export interface IssuedToken extends TokenInfo {
   /** The secret that a client presents. The cluster stores only its hash, so it cannot be retrieved later. */
@@ -42,9 +45,9 @@ export interface IssuedToken extends TokenInfo {
  * applied.
  *
  * A change that takes access away (`remove`, `revoke`, and an `update` that drops a right) resolves only if every node
- * of the cluster has it on disk. Otherwise it rejects with `ERAFT_UNCONFIRMED`, and names the other nodes. The change
- * is then applied, but those nodes may grant the old access until they reach the leader. An `update` that sets rights
- * but grants nothing new is treated in the same way, because it may repeat such a change.
+ * of the cluster has it on disk. Otherwise it rejects with `ERAFT_UNCONFIRMED`, and names the nodes that lack it. The
+ * change is then applied, but those nodes may grant the old access until they reach the leader. An `update` that sets
+ * rights but grants nothing new is treated in the same way, because it may be the retry of one that dropped a right.
  */
 export interface Users {
   /**
@@ -149,35 +152,38 @@ export class UserAdmin implements Users {
   }
 
   async add(name: string, rights: Partial<Rights>, options?: CallOptions): Promise<User> {
-    return (await this.#change({ type: 'add', name, rights }, options)) ?? throwSuperseded();
+    return (await this.#changeAndConfirm({ type: 'add', name, rights }, options)) ?? throwSuperseded();
   }
 
   async update(name: string, rights: Partial<Rights>, options?: CallOptions): Promise<User> {
-    return (await this.#change({ type: 'update', name, rights }, options)) ?? throwSuperseded();
+    return (await this.#changeAndConfirm({ type: 'update', name, rights }, options)) ?? throwSuperseded();
   }
 
   async remove(name: string, options?: CallOptions): Promise<void> {
-    await this.#change({ type: 'remove', name }, options);
+    await this.#changeAndConfirm({ type: 'remove', name }, options);
   }
 
   async issue(name: string, options: CallOptions & TokenTimes = {}): Promise<IssuedToken> {
     validateOptionNames('issue', options, ['ttlMs', 'retireMs', ...CALL_OPTION_NAMES]);
     const { ttlMs, retireMs, ...callOptions } = options;
     // The secret is generated here, and only its hash is sent.
-    const token = `eraft_${secretBytes(32, this.#secretRandom).toString('base64url')}`;
+    const token = `eraft_${secretBytes(TOKEN_SECRET_BYTES, this.#secretRandom).toString('base64url')}`;
     const hash = hashToken(token);
-    const { users, unconfirmedNodes } = await this.#send({ type: 'issue', name, hash, ttlMs, retireMs }, callOptions);
+    const { users, unconfirmedNodes } = await this.#sendChange(
+      { type: 'issue', name, hash, ttlMs, retireMs },
+      callOptions,
+    );
     const info = users[0]?.tokens.find(({ id }) => id === tokenIdFromHash(hash)) ?? throwSuperseded();
     return { token, ...info, unconfirmedNodes };
   }
 
   /** Adds a token of a backup, which has only its hash. */
   async restoreToken(name: string, hash: string, ttlMs: number | undefined): Promise<void> {
-    await this.#send({ type: 'issue', name, hash, ttlMs }, undefined);
+    await this.#sendChange({ type: 'issue', name, hash, ttlMs }, undefined);
   }
 
   async revoke(name: string, tokenId: string, options?: CallOptions): Promise<void> {
-    await this.#change({ type: 'revoke', name, id: tokenId }, options);
+    await this.#changeAndConfirm({ type: 'revoke', name, id: tokenId }, options);
   }
 
   async confirm(options?: CallOptions): Promise<void> {
@@ -189,15 +195,15 @@ export class UserAdmin implements Users {
   }
 
   /** Makes a change, and returns the user's state after it, or undefined if the user no longer exists. */
-  async #change(request: UserChange, options: CallOptions | undefined): Promise<User | undefined> {
-    const response = await this.#send(request, options);
+  async #changeAndConfirm(request: UserChange, options: CallOptions | undefined): Promise<User | undefined> {
+    const response = await this.#sendChange(request, options);
     assertConfirmed('the change was applied, but is not in force everywhere', response);
     return response.users[0];
   }
 
-  #send(request: UserChange, options: CallOptions | undefined): Promise<ChangeResponse> {
+  #sendChange(request: UserChange, options: CallOptions | undefined): Promise<ChangeResponse> {
     // The `change` field is a random id, which lets the cluster recognize a retry of this request.
-    const change = secretBytes(8, this.#secretRandom).toString('hex');
+    const change = secretBytes(CHANGE_ID_BYTES, this.#secretRandom).toString('hex');
     const response = this.#request<ChangeResponse>({ ...request, change }, options);
     return awaitAdminChange(response, options);
   }

@@ -15,8 +15,8 @@ import { malformed } from '../../proto/table-reader.js';
 import { type CallLocation, isAwaited, latestDeadline } from '../call.js';
 import type { ResponseHandler } from '../channel.js';
 import type { ClientDeps } from '../deps.js';
-import { LANE, Pipeline } from '../pipeline.js';
 import type { InflightLimiter } from '../flow-control.js';
+import { LANE, Pipeline } from '../pipeline.js';
 import type { Shard } from '../shard-map.js';
 import { batchTooLarge, keyEmpty, keyTooLarge } from '../size-errors.js';
 import { isRetryableRead, type ReadCall } from './call.js';
@@ -126,6 +126,8 @@ class ReadBatch implements ResponseHandler {
 
 const FRAME_BYTES_MAX = LIMITS.clientFrameBytesMax;
 const BACKOFF = { initialMs: 10, maxMs: 500 };
+/** A batch that was rejected because of one of its keys is divided into at most this many batches. */
+const REBATCH_COUNT_MAX = 8;
 
 export class ReadPipeline extends Pipeline implements CallLocation {
   readonly #deps: ClientDeps;
@@ -194,7 +196,7 @@ export class ReadPipeline extends Pipeline implements CallLocation {
     // Nothing is sent during an outage, so the reads that time out would otherwise accumulate.
     for (let first = this.#openBatches[0]; first && !isAwaited(first.calls); first = this.#openBatches[0]) {
       this.#openBatches.shift();
-      this.#seal(first);
+      this.#seal(first); // No call awaits the batch, so this only releases its buffer and its share of the backlog.
     }
     const openBatch = { shard, params, scratch: this.#backlog.scratchPool.acquire(), calls: [], isIsolated };
     if (isIsolated) this.#backlog.isolatedReads += 1;
@@ -353,16 +355,16 @@ export class ReadPipeline extends Pipeline implements CallLocation {
       return;
     }
     if ((error.code === 'ERAFT_DATA_DAMAGED' || error.code === 'ERAFT_FORBIDDEN') && batch.calls.length > 1) {
-      this.#rebatchBlockedReads(batch);
+      this.#divideRejectedBatch(batch);
       this.recordProgress(batch.calls);
       this.turn.scheduleEnd();
       return;
     }
     this.lastError = error;
     const allowsStaleData = batch.params.consistency === CONSISTENCY.stale && batch.params.snapshotId === undefined;
-    // Execution continues below: `ERAFT_KEY_LOCKED` is retryable, so the new batches are sent after the backoff.
+    // `ERAFT_KEY_LOCKED` is retryable, so `retryLater` below sends the new batches after the backoff.
     if (error.code === 'ERAFT_KEY_LOCKED' && (batch.calls.length > 1 || allowsStaleData))
-      this.#rebatchBlockedReads(batch);
+      this.#divideRejectedBatch(batch);
     if (isRetryableRead(error)) {
       this.retryLater(error);
       return;
@@ -374,16 +376,16 @@ export class ReadPipeline extends Pipeline implements CallLocation {
   }
 
   /**
-   * Splits a batch into up to eight smaller ones after one of its keys was found locked, damaged or forbidden, so that
+   * Splits a batch into several smaller ones after one of its keys was found locked, damaged or forbidden, so that
    * unaffected reads can proceed. If the batch is a single read that allows stale data, it is retried as linearizable:
    * the leader delays a linearizable read until the key is unlocked, instead of rejecting it.
    */
-  #rebatchBlockedReads(batch: ReadBatch): void {
+  #divideRejectedBatch(batch: ReadBatch): void {
     this.#removeBatch(batch);
     const reads = unbatchReads(batch).filter(({ call }) => !call.isSettled);
     const params = batch.calls.length > 1 ? batch.params : { ...batch.params, consistency: CONSISTENCY.linearizable };
     for (const [i, { call, keys }] of reads.entries()) {
-      if (i % Math.ceil(reads.length / 8) === 0) this.#startBatch(batch.shard, params);
+      if (i % Math.ceil(reads.length / REBATCH_COUNT_MAX) === 0) this.#startBatch(batch.shard, params);
       this.enqueue(batch.shard, call, keys, params);
     }
     // New reads must not join the last of these batches.

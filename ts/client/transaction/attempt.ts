@@ -34,12 +34,13 @@ export class Attempt {
    */
   #readSet: ReadSet | undefined;
   #writeSet: WriteSet | undefined;
+  /** The number of calls of `read`, each of which may have several keys. */
   #pointReadCount = 0;
   #pendingReadCount = 0;
   #hasEnded = false;
   #requestError: unknown;
   /** The conditions and operations of the commit, once it has been sent. */
-  #parts: Command[] = [];
+  #commands: Command[] = [];
   /** The values that the callback has received through a schema, by `keyText`. */
   #schemaValues: Map<string, Uint8Array> | undefined;
 
@@ -97,7 +98,7 @@ export class Attempt {
   }
 
   /** Returns the keys that were read, by `keyText`. */
-  readKeys(): string[] {
+  keysRead(): string[] {
     return this.#reads.keyIds();
   }
 
@@ -109,11 +110,11 @@ export class Attempt {
 
   /** Returns the keys of the commit's conditions that failed, and those that it both read and wrote, by `keyText`. */
   contendedKeys(failed: readonly number[]): string[] {
-    const idsOf = (parts: readonly Command[]) => parts.map(({ key }) => keyText(key));
+    const idsOf = (commands: readonly Command[]) => commands.map(({ key }) => keyText(key));
     const isRead = ({ kind }: Command): boolean => kind === COMMAND.revisionIs || kind === COMMAND.countIs;
-    const written = new Set(idsOf(this.#parts.filter((part) => !isRead(part))));
-    const updated = idsOf(this.#parts.filter(isRead)).filter((id) => written.has(id));
-    return [...idsOf(failed.flatMap((index) => this.#parts[index] ?? [])), ...updated];
+    const written = new Set(idsOf(this.#commands.filter((command) => !isRead(command))));
+    const updated = idsOf(this.#commands.filter(isRead)).filter((id) => written.has(id));
+    return [...idsOf(failed.flatMap((index) => this.#commands[index] ?? [])), ...updated];
   }
 
   /**
@@ -211,13 +212,13 @@ export class Attempt {
 
   /** Applies the writes if everything that was read is still current. */
   commit(): Promise<CommitResult> | CommitResult {
-    invariant(this.#hasEnded && this.#parts.length === 0, 'an attempt commits once, after its callback has ended');
+    invariant(this.#hasEnded && this.#commands.length === 0, 'an attempt commits once, after its callback has ended');
     invariant(!this.hasPendingReads && this.readError === undefined, 'a commit validates every read of its attempt');
     const { hasConflict } = this.#reads;
-    this.#parts = this.#reads.conditions();
-    this.#writes.appendTo(this.#parts);
+    this.#commands = this.#reads.conditions();
+    this.#writes.appendTo(this.#commands);
     this.#readSet = this.#writeSet = undefined;
-    return hasConflict ? { failed: [] } : this.#backend.commit(this.#parts, this.#options);
+    return hasConflict ? { failed: [] } : this.#backend.commit(this.#commands, this.#options);
   }
 
   /** Returns true if everything that was read was current at one instant since the attempt began. Writes nothing. */
@@ -242,6 +243,7 @@ export class Attempt {
       if (!EraftError.is(cause)) throw cause;
       if (cause.code === 'ERAFT_FRAME_TOO_LARGE') return false; // The values have grown.
       if (cause.outcome !== 'unknown') throw cause;
+      // The request had no operations, so its unknown outcome must not suggest that something was written.
       const code = cause.code === 'ERAFT_ABORTED' || cause.code === 'ERAFT_CLOSED' ? cause.code : 'ERAFT_UNAVAILABLE';
       const message = `the reads of the transaction could not be validated (${cause.code}); nothing was changed`;
       throw new EraftError(code, message, { cause, outcome: 'not-applied' });

@@ -28,10 +28,16 @@ import { type HeldCommit, KeyQueues, QueuePlace } from './key-queues.js';
 type RunnerDeps = Pick<ClientCore, 'keepAliveClock' | 'lifecycle' | 'random' | 'timeoutMs'>;
 
 const BACKOFF = { initialMs: 2, maxMs: 500 };
+/** One backoff takes at most this fraction of the timeout, which leaves time for several attempts. */
+const BACKOFF_FRACTION_MAX = 0.25;
 /** The last part of an explicit timeout, in which no request starts: a commit that times out has an unknown outcome. */
-const COMMIT_RESERVE = 0.1;
-/** The part of the default timeout for which one callback may hold up others, which leaves them the rest. */
-const HOLD_LIMIT = 0.5;
+const COMMIT_RESERVE_FRACTION = 0.1;
+/** A callback holds its keys for at most this fraction of the default timeout, so that waiters do not time out. */
+const HOLD_FRACTION_MAX = 0.5;
+/** A distant client runs the same callback, but its commit is assumed to take this many times as long. */
+const DISTANT_COMMIT_FACTOR = 3;
+/** A queue pauses for this many attempts of a distant client; see `PAUSE_RATIO` in key-queues.ts. */
+const ATTEMPTS_PER_PAUSE = 2;
 
 type Callback<R> = (attempt: Attempt) => R | PromiseLike<R>;
 
@@ -80,7 +86,7 @@ export class TransactionRunner {
     const clock = this.#shared.deps.keepAliveClock;
     const deadline = clock.now() + timeoutMs;
     const expiry = new AbortController();
-    // A pending read times out first, because its error explains the delay.
+    // The extra millisecond lets a pending read time out first, because the read's error explains the delay.
     const timer = clock.after(Math.min(timeoutMs + 1, TIMEOUT_MS_MAX), () => expiry.abort());
     try {
       return await new RunningTransaction(this.#shared, { signal, timeoutMs, deadline }, expiry.signal).run(callback);
@@ -98,7 +104,7 @@ class RunningTransaction {
   /** Aborts at `options.deadline`. */
   readonly #expiry: AbortSignal | undefined;
   /** No request starts from this time on. */
-  #lastStart: number;
+  #startDeadline: number;
   /** Created by the first conflict. */
   #place: QueuePlace | undefined;
   #backoff: Backoff | undefined;
@@ -113,7 +119,8 @@ class RunningTransaction {
     this.#options = options;
     this.#expiry = expiry;
     // Without a deadline, a request that starts just before this time still has a whole timeout.
-    this.#lastStart = deadline === undefined ? this.#now() + timeoutMs : deadline - COMMIT_RESERVE * timeoutMs;
+    this.#startDeadline =
+      deadline === undefined ? this.#now() + timeoutMs : deadline - COMMIT_RESERVE_FRACTION * timeoutMs;
   }
 
   async run<R>(callback: Callback<R>): Promise<R> {
@@ -159,7 +166,7 @@ class RunningTransaction {
     const { deps, queues } = this.#shared;
     const place = this.#place;
     if (place?.state.kind !== 'holding') return undefined;
-    const holdMs = Math.min(this.#lastStart - this.#now(), HOLD_LIMIT * deps.timeoutMs);
+    const holdMs = Math.min(this.#startDeadline - this.#now(), HOLD_FRACTION_MAX * deps.timeoutMs);
     return deps.keepAliveClock.after(Math.max(0, Math.ceil(holdMs)), () => queues.finish(place));
   }
 
@@ -178,18 +185,18 @@ class RunningTransaction {
           'the callback returned while a read was pending, so nothing was written. Is an await missing?',
         );
       if ('error' in completion || !attempt.hasWrites)
-        return (await attempt.validate()) ? { kind: 'valid' } : { kind: 'conflict', keys: attempt.readKeys() };
+        return (await attempt.validate()) ? { kind: 'valid' } : { kind: 'conflict', keys: attempt.keysRead() };
       this.#assertInTime();
       const updatedKeys = queues.isEmpty ? undefined : attempt.updatedKeys();
       if (updatedKeys !== undefined && !mayOvertake && queues.wouldOvertake(this.#place, updatedKeys.keys()))
         return { kind: 'conflict', keys: [...updatedKeys.keys()] };
+      // Without queues no pause is computed, which saves reading the clock.
       const sentAt = updatedKeys === undefined ? 0 : this.#now();
       const commit = await attempt.commit();
       if ('failed' in commit) return { kind: 'conflict', keys: attempt.contendedKeys(commit.failed) };
       if (updatedKeys === undefined) return { kind: 'valid' };
-      // Another client runs the same callback, but may need about three times as long for the cluster to respond.
-      const distantAttemptMs = sentAt - startedAt + 3 * (this.#now() - sentAt);
-      const pauseMs = Math.min(2 * distantAttemptMs, HOLD_LIMIT * this.#shared.deps.timeoutMs);
+      const distantAttemptMs = sentAt - startedAt + DISTANT_COMMIT_FACTOR * (this.#now() - sentAt);
+      const pauseMs = Math.min(ATTEMPTS_PER_PAUSE * distantAttemptMs, HOLD_FRACTION_MAX * this.#shared.deps.timeoutMs);
       return { kind: 'valid', commit: { updatedKeys, revision: commit.revision, pauseMs } };
     } catch (error) {
       if (!EraftError.is(error) || !error.retryable) throw error;
@@ -204,12 +211,13 @@ class RunningTransaction {
     if (result.kind === 'conflict') this.#conflictCount++;
     this.#assertInTime();
     if (result.kind === 'retryable' || result.keys.length === 0) {
-      const maxMs = Math.min(BACKOFF.maxMs, this.#options.timeoutMs / 4);
+      const maxMs = Math.min(BACKOFF.maxMs, BACKOFF_FRACTION_MAX * this.#options.timeoutMs);
       this.#backoff ??= new Backoff(clock, random, { ...BACKOFF, maxMs });
       const backoff = this.#backoff;
       await this.#waitUnlessInterrupted(new Promise((resolve) => backoff.wait(resolve)), () => backoff.cancel());
     } else {
-      // The conflict of a holder was with another client. A growing delay would favor whichever client won last.
+      // A transaction that held its keys has conflicted with a write from outside the queues, typically of another
+      // client. It waits a random time. That delay does not grow, which would favor whichever client won last.
       if (this.#place?.state.kind === 'holding') await this.#waitFor(Math.min(random() * attemptMs, BACKOFF.maxMs));
       await this.#waitForKeys(result.keys);
     }
@@ -224,18 +232,20 @@ class RunningTransaction {
     this.#place ??= new QueuePlace(this.#ticket);
     const place = this.#place;
     const acquired = queues.acquire(place, keys);
-    const remainingMs = this.#lastStart - this.#now();
+    const remainingMs = this.#startDeadline - this.#now();
     while (
       place.state.kind === 'waiting' &&
-      this.#now() < this.#lastStart &&
+      this.#now() < this.#startDeadline &&
       !signal?.aborted &&
       !this.#expiry?.aborted
     ) {
-      await this.#waitFor(this.#lastStart - this.#now(), acquired);
+      await this.#waitFor(this.#startDeadline - this.#now(), acquired);
       // As in the client's other queues, the default timeout restarts while the queue advances.
-      if (deadline === undefined) this.#lastStart = Math.max(this.#lastStart, queues.advancedAt(place) + timeoutMs);
+      if (deadline === undefined)
+        this.#startDeadline = Math.max(this.#startDeadline, queues.advancedAt(place) + timeoutMs);
     }
-    if (deadline === undefined && place.state.kind === 'holding') this.#lastStart = this.#now() + remainingMs;
+    // The time in the queue does not count against the default timeout.
+    if (deadline === undefined && place.state.kind === 'holding') this.#startDeadline = this.#now() + remainingMs;
   }
 
   /** Resolves after `ms`, or earlier if `event` resolves or the transaction is interrupted. */
@@ -269,7 +279,7 @@ class RunningTransaction {
   }
 
   readonly #assertInTime = (): void => {
-    if (this.#now() >= this.#lastStart) throw this.#timeoutError();
+    if (this.#now() >= this.#startDeadline) throw this.#timeoutError();
   };
 
   #timeoutError(): EraftError {

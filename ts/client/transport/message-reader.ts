@@ -1,5 +1,6 @@
 // The receiving half of a WebSocket client (RFC 6455, section 5): parses bytes into messages.
 import { isUtf8 } from 'node:buffer';
+import { KiB } from '../../base/limits.js';
 
 export const OPCODE = { continuation: 0, text: 1, binary: 2, close: 8, ping: 9, pong: 10 } as const;
 /** The status codes with which the client closes a connection (RFC 6455, section 7.4.1). */
@@ -8,9 +9,10 @@ const CONTROL_BYTES_MAX = 125;
 
 export const FINAL_BIT = 0x80;
 const RESERVED_BITS = 0x70;
+const OPCODE_MASK = 0x0f;
 const CONTROL_OPCODE_BIT = 0x08;
 export const MASKED_BIT = 0x80;
-const INITIAL_BUFFER_BYTES = 64 * 1024;
+const INITIAL_BUFFER_BYTES = 64 * KiB;
 /** A buffer that grew beyond this size for a large message is released once it is empty. */
 const RETAINED_BYTES_MAX = 4 * INITIAL_BUFFER_BYTES;
 const EMPTY = Buffer.alloc(0);
@@ -55,10 +57,8 @@ export class MessageReader {
   #opcode = 0;
   #final = true;
   #headerBytes = 0;
-  /**
-   * The opcode of the fragmented message in progress, or 0 if there is none. The next two fields hold its bytes so far.
-   */
-  #fragmentOpcode = 0;
+  /** The opcode of the fragmented message in progress, if any. The next two fields hold its bytes so far. */
+  #fragmentOpcode: number | undefined;
   #fragments = EMPTY;
   #fragmentBytes = 0;
 
@@ -120,7 +120,7 @@ export class MessageReader {
     const firstByte = buffer[offset] ?? 0;
     const secondByte = buffer[offset + 1] ?? 0;
     this.#final = (firstByte & FINAL_BIT) !== 0;
-    this.#opcode = firstByte & 0x0f;
+    this.#opcode = firstByte & OPCODE_MASK;
     this.#headerBytes = 2;
     // The top bit of this byte is the mask bit. It need not be cleared, because a masked frame is rejected below.
     let length = secondByte;
@@ -146,7 +146,7 @@ export class MessageReader {
     } else {
       if (this.#opcode > OPCODE.binary)
         throw new WebSocketProtocolError(CLOSE_CODE.protocol, `received a frame with unknown opcode ${this.#opcode}`);
-      if ((this.#opcode === OPCODE.continuation) !== (this.#fragmentOpcode !== 0))
+      if ((this.#opcode === OPCODE.continuation) !== (this.#fragmentOpcode !== undefined))
         throw new WebSocketProtocolError(CLOSE_CODE.protocol, 'received message fragments out of order');
       if (this.#fragmentBytes + length > this.#bytesMax)
         throw new WebSocketProtocolError(
@@ -160,12 +160,13 @@ export class MessageReader {
   #handleFrame(payload: Buffer): void {
     if (this.#opcode === OPCODE.close) this.#sink.onCloseFrame(parseCloseCode(payload));
     else if ((this.#opcode & CONTROL_OPCODE_BIT) !== 0) this.#sink.onControlFrame(this.#opcode, payload);
-    else if (this.#final && this.#fragmentOpcode === 0) this.#sink.onMessage(payload, this.#opcode === OPCODE.binary);
+    else if (this.#final && this.#fragmentOpcode === undefined)
+      this.#sink.onMessage(payload, this.#opcode === OPCODE.binary);
     else this.#appendFragment(payload);
   }
 
   #appendFragment(fragment: Buffer): void {
-    if (this.#fragmentOpcode === 0) this.#fragmentOpcode = this.#opcode;
+    this.#fragmentOpcode ??= this.#opcode;
     const bytes = this.#fragmentBytes + fragment.length;
     if (bytes > this.#fragments.length) {
       const bigger = Buffer.allocUnsafeSlow(Math.min(this.#bytesMax, Math.max(bytes, 2 * this.#fragments.length)));
@@ -177,7 +178,7 @@ export class MessageReader {
     if (!this.#final) return;
     const message = this.#fragments.subarray(0, bytes);
     const binary = this.#fragmentOpcode === OPCODE.binary;
-    this.#fragmentOpcode = 0;
+    this.#fragmentOpcode = undefined;
     this.#fragments = EMPTY;
     this.#fragmentBytes = 0;
     this.#sink.onMessage(message, binary);

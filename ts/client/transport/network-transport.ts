@@ -8,7 +8,7 @@
 // - At the start, and after a backoff: dial the last known leader, or else the next endpoint.
 // - The handshake completes: `onUp`.
 // - The dial fails: dial the next endpoint, and back off after a full round.
-// - The dial is slow: the same, but it continues in the background, and is used if no other succeeds first.
+// - The dial is slow: dial the next endpoint too. The slow dial continues, and is used if it succeeds first.
 // - All configured endpoints belong to another cluster: `onEnded`, if the client was ever connected.
 // - Some do, and the others are down: `onForeignCluster` after `FOREIGN_CLUSTER_MS`, and keep dialling.
 //
@@ -25,6 +25,7 @@
 import { Backoff } from '../../base/backoff.js';
 import type { Random, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { invariant } from '../../base/invariant.js';
 import { FEATURE, type Features, type Leader, type Welcome } from '../../proto/connection-frames.js';
 import type { ClientTransport, TransportEvents } from '../client-transport.js';
 import { isEndpoint } from './endpoints.js';
@@ -98,7 +99,7 @@ class DialRound {
   authError: EraftError | undefined;
   /** The endpoints that turned out to belong to another cluster in this round, with their errors. */
   readonly foreignEndpoints = new Map<string, EraftError>();
-  /** One such error of the previous round, which explains more than an unreachable endpoint does. */
+  /** An ERAFT_WRONG_CLUSTER of the previous round. It is reported in place of the errors of unreachable endpoints. */
   earlierForeignError: EraftError | undefined;
 
   onError(address: string, reason: EraftError): void {
@@ -228,8 +229,9 @@ export class NetworkTransport implements ClientTransport {
     const leader = { id, address };
     if (removed) {
       this.#isNodeRemoved = true;
-      const node = this.#mainSocket?.welcome?.node ?? 0;
-      this.#removedNodes = [...new Set([node, ...this.#removedNodes])].slice(0, REMOVED_NODES_MAX);
+      const node = this.#mainSocket?.welcome?.node;
+      if (node !== undefined)
+        this.#removedNodes = [...new Set([node, ...this.#removedNodes])].slice(0, REMOVED_NODES_MAX);
     }
     // Two removed nodes can each take the other for a member. Try the other endpoints instead of alternating.
     if (this.#isNodeRemoved && this.#removedNodes.includes(id)) {
@@ -334,7 +336,7 @@ export class NetworkTransport implements ClientTransport {
     const endpoints = this.#endpoints;
     if (endpoints[this.#nextEndpointIndex % endpoints.length] === avoid) this.#nextEndpointIndex++;
     const address = endpoints[this.#nextEndpointIndex % endpoints.length];
-    if (address === undefined) throw new Error('the transport has no endpoints');
+    invariant(address !== undefined, 'the transport has at least one endpoint');
     this.#nextEndpointIndex++;
     return address;
   }
