@@ -86,7 +86,7 @@ export type ClientEvents = {
 };
 
 const CLIENT_DEFAULTS = {
-  /** Leaving a frozen leader takes up to three times `silenceMs`, and one `connectTimeoutMs`. */
+  /** Long enough to switch away from a frozen leader, which takes up to 3 × `silenceMs` + `connectTimeoutMs`. */
   timeoutMs: 10_000,
   connectTimeoutMs: 2_000,
   silenceMs: 1_000,
@@ -162,11 +162,7 @@ export class Client extends KeyValueClient {
         endpoints: parseEndpoints(endpoints),
         cluster: options.cluster || undefined,
         name: options.name ?? '',
-        slowConnectMs: validateTimeout(
-          options.connectTimeoutMs,
-          CLIENT_DEFAULTS.connectTimeoutMs,
-          'connectTimeoutMs',
-        ),
+        slowConnectMs: validateTimeout(options.connectTimeoutMs, CLIENT_DEFAULTS.connectTimeoutMs, 'connectTimeoutMs'),
         silenceMs: validateTimeout(options.silenceMs, CLIENT_DEFAULTS.silenceMs, 'silenceMs'),
         clock: environment.clock ?? systemClock({ keepAlive: false }),
         random: environment.random ?? Math.random,
@@ -305,7 +301,7 @@ class ConnectionTracker implements ConnectionListener {
   }
 
   onConnectFailed(reason: EraftError, address: string): void {
-    // Only the first wait reports these errors. Later, each replaced node would leave one behind.
+    // Only `waitUntilConnected` reports these errors. Recording later errors would grow the map with every new address.
     if (!this.#hasConnected) this.#connectErrors.set(address, reason);
   }
 

@@ -51,6 +51,7 @@ class BulkLoad<E extends object> {
   readonly #backlog: WriteBacklog;
   readonly #window: { readonly entries: number; readonly bytes: number };
   #submittedCount = 0;
+  /** The number of submitted entries that have certainly not been stored. */
   #notAppliedCount = 0;
   #pendingCount = 0;
   #pendingBytes = 0;

@@ -9,8 +9,9 @@
 /** The time of an event that has not happened. */
 export const NEVER = Number.NEGATIVE_INFINITY;
 
-/** The history has at most `HISTORY_MAX` responses, about this far apart. Omitting one only makes a timeout earlier. */
+/** The history omits a response that follows the last recorded one this closely. That can only shorten a timeout. */
 const RESOLUTION_MS = 20;
+/** The most responses in the history. The oldest response is dropped first. */
 const HISTORY_MAX = 256;
 
 export class QueueProgress {

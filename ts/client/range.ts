@@ -30,6 +30,7 @@ export function validateDeleteRange(options: RangeOptions<unknown>, extraArgumen
   if (givenBounds.length === 0) throw new TypeError(`deleteRange needs a range, as in { prefix: "a" }; ${advice}`);
   // An empty bound usually comes from an unset variable. Other bounds do not make an empty prefix safe: they were
   // probably meant to narrow the prefix, and may be open at one end.
+  // An empty `gt` selects all keys if it is the only bound.
   const checkedBound = givenBounds.length === 1 && 'gt' in options ? 'gt' : 'prefix';
   if ((options[checkedBound] as ArrayLike<unknown> | undefined)?.length === 0)
     throw new TypeError(`deleteRange option ${checkedBound} is empty; ${advice}`);

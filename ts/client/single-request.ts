@@ -138,7 +138,7 @@ export class SingleRequests implements ChannelListener {
       request.send();
     });
     const settled = response.finally(() => this.#requests.delete(request as SingleRequest<unknown>));
-    // Without a trace source the caller is a listener, which reports no stacks.
+    // Only `Client` and `Store` have a trace source. Other clients are internal, and need no caller's stack.
     return this.#deps.traceSource === undefined ? settled : settled.catch(rethrowWithCallerStack);
   }
 

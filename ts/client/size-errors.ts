@@ -1,4 +1,4 @@
-// Errors for keys, values and batches that violate a size limit.
+// The size limits of keys, values and batches: the errors that report a violation, and the check of a single key.
 
 import { assertBytes, type Bytes, byteLength } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';

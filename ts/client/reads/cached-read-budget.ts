@@ -28,7 +28,10 @@ export interface CachedReader {
 
 /** Limits cached reads to about a millisecond per turn. A key costs 1, plus 1 for each KiB of its value. */
 const BUDGET_PER_TURN = 1_024;
-/** Many misses predict more. A few do not: under a read lease, each key with a pending write misses. */
+/**
+ * The cost of a miss. Many misses use up the budget, because further reads would probably miss too. A few misses are
+ * normal: under a read lease, each key with a pending write misses.
+ */
 const MISS_COST = 32;
 /**
  * If this many calls skipped the cached read in one turn, the next turn uses no cached reads. A large batch is

@@ -15,7 +15,7 @@ export class ReadCall extends Call {
   readonly codec: EntryCodec<unknown, unknown>;
   /** The stored keys, for the returned entries and for error messages. */
   readonly keys: readonly RetainedBytes[];
-  /** The number of keys that the call occupies in its batch. */
+  /** The number of keys that the call occupies in its batch. It is `keys.length`, except in a `ShardReadCall`. */
   readonly keyCount: number;
 
   constructor(

@@ -12,6 +12,7 @@ import { contains, type KeyRange, rangeAfterKey } from '../../base/key-range.js'
 import { LIMITS } from '../../base/limits.js';
 
 const CHECKSUM_BYTES = 6;
+/** Bounds the work of decoding an untrusted cursor. Valid cursors are shorter, because base64 adds only a third. */
 const CURSOR_LENGTH_MAX = 2 * LIMITS.keyBytesMax;
 
 export function encodeScanCursor(lastKey: Uint8Array, namespace: Bytes, reverse: boolean): string {

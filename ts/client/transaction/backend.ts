@@ -6,10 +6,10 @@ import { CONSISTENCY } from '../../proto/read-batch.js';
 import { abortError } from '../call.js';
 import { createPromiseWithCallerStack } from '../caller-stack.js';
 import { BYTES_CODEC } from '../codecs.js';
+import { transactCommand } from '../commands.js';
 import type { ClientCore } from '../core.js';
 import { EntryCodec, RAW_ENTRIES, type RetainedBytes } from '../entry-codec.js';
 import type { Entry, ScanOptions } from '../key-value.js';
-import { transactCommand } from '../commands.js';
 import type { CachedReadBudget } from '../reads/cached-read-budget.js';
 import { ReadCall } from '../reads/call.js';
 import type { ReadRouter } from '../reads/router.js';
@@ -54,7 +54,7 @@ export class TransactionBackend {
   readonly #scanner: Scanner;
   readonly #cachedReads: CachedReadBudget | undefined;
   readonly #deps: BackendDeps;
-  /** The cached reads of the current microtask and its neighbors, which are delayed together. */
+  /** The cached reads that share the latest delay. Further reads can join until its first microtask has run. */
   #delayed: (() => void)[] | undefined;
 
   constructor(
@@ -108,7 +108,7 @@ export class TransactionBackend {
     else this.#delayed.push(resolve);
   }
 
-  /** Concurrent transactions share one delay, because promises are expensive while a callback runs. */
+  /** Concurrent transactions share one delay, because `CallbackContext` makes every promise expensive. */
   async #delay(reads: (() => void)[]): Promise<void> {
     this.#delayed = reads;
     await RESOLVED;

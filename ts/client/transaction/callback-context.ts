@@ -23,7 +23,7 @@ export class CallbackContext {
 
   end(run: CallbackRun): void {
     run.isActive = false;
-    // Before Node.js 24, an enabled storage slows down every promise of the process. `run` enables it again.
+    // Before Node.js 24, an enabled storage slows down every promise of the process. `begin` enables it again.
     if (--this.#activeCount === 0) this.#storage.disable();
   }
 

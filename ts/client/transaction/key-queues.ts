@@ -8,8 +8,9 @@ import type { Clock } from '../../base/clock.js';
 import { NEVER } from '../queue-progress.js';
 
 /**
- * A client whose queue never empties would always commit before a more distant one, whose reads are then stale. So it
- * pauses for about two attempts of such a client, after using the key for this many times the length of the pause.
+ * A client whose queue never empties would always commit before a distant client, and outdate its reads. A queue
+ * therefore *pauses* from time to time, for about two attempts of a distant client. These are the ratios of the time
+ * between two pauses to the length of a pause, with and without a recent write to the key from outside the queue.
  */
 const PAUSE_RATIO = { withOtherWriter: 1, otherwise: 10 };
 /** How long another writer of a key is assumed to be active after it was last noticed. */
@@ -25,8 +26,9 @@ interface KeyQueue {
   advancedAt: number;
   /** When the last pause ends, or the queue began. */
   usedSince: number;
-  /** The revision of the last commit of a holder. A holder that reads another one has noticed another writer. */
+  /** The revision of a holder's last commit. If the next holder reads a different revision, another writer exists. */
   revision: number | undefined;
+  /** When a holder last noticed another writer. */
   otherWriterAt: number;
 }
 
@@ -35,7 +37,7 @@ export interface HeldCommit {
   /** The keys that it read and wrote, with the revisions that it read. */
   readonly updatedKeys: ReadonlyMap<string, number | undefined>;
   readonly revision: number;
-  /** How long another client needs for two attempts, as estimated from this one. */
+  /** How long another client needs for two attempts, as estimated from the attempt that has committed. */
   readonly pauseMs: number;
 }
 
@@ -44,7 +46,7 @@ export class QueuePlace {
   ticket: number;
   /** How often it has held its keys. */
   holdCount = 0;
-  /** By `keyText`. It only grows. */
+  /** The keys, by `keyText`, for which the transaction has ever queued. */
   readonly keys = new Set<string>();
   state: { readonly kind: 'outside' | 'holding' } | { readonly kind: 'waiting'; readonly wake: () => void } = {
     kind: 'outside',

@@ -3,7 +3,8 @@
 // SAFETY: the conditions detect every change to the keys and values that were read, including phantoms.
 // Claim:   if all conditions hold at one instant, each read would have returned the same keys and values then.
 // Why:     an equal revision means an equal value, and no revision means an absent key. A scan records the revision of
-//          each key that it passed, and their number. If those keys all exist and the range has no more, it is equal.
+//          each key that it passed, and their number. If those keys are unchanged and the number of keys in the range
+//          is the same, the range has no new key.
 // Assumes: `transact` evaluates all conditions atomically, also across shards.
 // Tested:  test/unit/scenarios/callback-transactions.test.ts, and the simulator's history checker.
 import { type Bytes, keyText } from '../../base/bytes.js';
@@ -50,7 +51,7 @@ export class ReadSet {
     this.valueBytes += entry?.value.length ?? 0;
   }
 
-  /** Records a scan, which updates the result as it advances. @throws ERAFT_BATCH_TOO_LARGE */
+  /** Records a scan. The caller updates the returned object as the scan advances. @throws ERAFT_BATCH_TOO_LARGE */
   addRange(): ScannedRange {
     this.#assertNotFull();
     const scanned = { range: EMPTY_RANGE, count: 0 };

@@ -4,10 +4,10 @@ import { EraftError } from '../../base/errors.js';
 import { formatKey } from '../../base/format-key.js';
 import { contains, type KeyRange } from '../../base/key-range.js';
 import { COMMAND, COMMAND_FLAG, type Command } from '../../proto/command-batch.js';
+import { incrementBoundsOf } from '../commands.js';
 import { assertNoCollection, createEntry } from '../entry.js';
 import { type RetainedBytes, retain } from '../entry-codec.js';
 import type { Entry } from '../key-value.js';
-import { incrementBoundsOf } from '../commands.js';
 
 export type StoredEntry = Entry<RetainedBytes, OwnedBytes>;
 
@@ -90,6 +90,7 @@ function incremented(old: StoredEntry | undefined, command: Command<typeof COMMA
   const [min, max] = incrementBoundsOf(command);
   assertNoCollection(key, old?.collection);
   const text = old === undefined ? '0' : toLatin1(old.value);
+  // A canonical decimal integer with at most 19 digits, the length of the largest 64-bit signed integer.
   if (!/^(0|-?[1-9]\d{0,18})$/.test(text))
     throw new EraftError('ERAFT_NOT_A_NUMBER', `cannot increment ${formatKey(key)}: its value is not an integer`);
   const sum = Number(BigInt(text) + BigInt(operands.by));

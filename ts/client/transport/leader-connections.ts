@@ -66,6 +66,7 @@ export class LeaderConnections {
    * @returns False if the caller must send the frame over the main connection.
    */
   send(frame: Uint8Array, mainNodeId: number | undefined): boolean {
+    // A cancellation must use the connection that carried its request. The first byte of a frame is its kind.
     if (frame[0] === FRAME.cancelWatch)
       return [...this.#connections.values()].some((connection) => connection.cancelWatch(frame));
     if (this.#leaders.size === 0) return false;
@@ -212,7 +213,6 @@ class LeaderConnection {
         socket.fail(new EraftError('ERAFT_UNAVAILABLE', 'the node was removed from the cluster'));
       return;
     }
-    // The first byte of a frame is its kind.
     const code = frame[0] === FRAME.error ? decodeError(frameBody(frame)).code : undefined;
     const isLeader = code !== 'ERAFT_NOT_LEADER';
     this.#deliver(frame, isLeader);
