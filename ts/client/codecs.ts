@@ -37,7 +37,7 @@ function parseExactly(text: string): unknown {
   if (!/(?:^|[\s,:[])-?\d{16}/.test(text)) return value;
   for (const [token] of text.matchAll(STRING_OR_NUMBER)) {
     if (/^-?\d{16,}$/.test(token) && String(Number(token)) !== token)
-      throw new RangeError('it has an integer that a JavaScript number cannot preserve; store that as a string');
+      throw new RangeError('the JSON has an integer that a JavaScript number cannot preserve; store it as a string');
   }
   return value;
 }

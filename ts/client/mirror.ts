@@ -190,7 +190,7 @@ export class WatchedMirror<K, V> implements Mirror<K, V> {
       signal,
     } as const;
     const options = { ...boundsOf(this.#range), ...read, skipCollections: true };
-    const problem = 'no replica that has ever caught up has answered';
+    const problem = 'no replica with a complete copy of the keys has answered';
     this.#setState(this.#startOpeningTimer(problem));
     for await (const page of this.#deps.scanner.scan(RAW_ENTRIES, { ...options, keysOnly: false }).pages()) {
       signal.throwIfAborted();
@@ -371,7 +371,7 @@ export class WatchedMirror<K, V> implements Mirror<K, V> {
   }
 
   #tooLargeError(bytes: number): EraftError {
-    const message = `the mirror needs more than its bytesMax of ${this.#bytesMax} bytes. Raise that, or narrow the range`;
+    const message = `the mirror needs more than its bytesMax of ${this.#bytesMax} bytes. Raise bytesMax, or narrow the range`;
     return new EraftError('ERAFT_OUT_OF_RANGE', message, { bytes, bytesMax: this.#bytesMax });
   }
 

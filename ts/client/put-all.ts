@@ -149,7 +149,7 @@ class BulkLoad<E extends object> {
 }
 
 function deadlineError(): EraftError {
-  return new EraftError('ERAFT_DEADLINE_EXCEEDED', 'the entries did not end within timeoutMs. Raise or omit it');
+  return new EraftError('ERAFT_DEADLINE_EXCEEDED', 'putAll did not finish within timeoutMs. Raise or omit timeoutMs');
 }
 
 /** Returns the error for a load that changed nothing. An EraftError is copied, because other calls may share it. */
