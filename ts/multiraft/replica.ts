@@ -817,7 +817,7 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   /** Called when a node has lost entries that it had acknowledged. A leader then resets that follower's progress. */
   onPeerLostLog(nodeId: number): void {
-    for (const replicaId of this.#replicasOn(nodeId)) this.#raft.onUnreachable(replicaId, /* lostLog */ true);
+    for (const replicaId of this.#replicasOn(nodeId)) this.#raft.onPeerLostLog(replicaId);
   }
 
   /**

@@ -285,19 +285,21 @@ export class RaftNode {
   /**
    * Reports that the connection to `id` broke and the messages in flight are lost. If `id` is the leader, this replica
    * campaigns without waiting for the election timeout.
-   *
-   * @param lostLog - True if that replica has instead come back without entries that it had acknowledged. The leader
-   *   then resets its progress, and a follower does not campaign.
    */
-  onUnreachable(id: ReplicaId, lostLog = false): void {
+  onUnreachable(id: ReplicaId): void {
     this.#followerState.onUnreachable(id);
-    if (lostLog) this.#leaderState?.onFollowerLostLog(id);
-    else this.#leaderState?.onUnreachable(id);
-    if (id !== this.#leader || lostLog) return;
+    this.#leaderState?.onUnreachable(id);
+    if (id !== this.#leader) return;
     const ignoredPreVote = this.#candidateState.onLeaderDisconnected();
     // Another follower noticed the failure first and asked for a pre-vote, so respond instead of competing with it.
     if (ignoredPreVote !== null) this.step(ignoredPreVote);
     else if (this.#candidateState.isElectionDue(this.#role)) this.campaign();
+  }
+
+  /** Reports that `id` has come back without entries that it had acknowledged. A leader then resets its progress. */
+  onPeerLostLog(id: ReplicaId): void {
+    this.#followerState.onUnreachable(id);
+    this.#leaderState?.onFollowerLostLog(id);
   }
 
   /**

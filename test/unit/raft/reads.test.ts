@@ -311,7 +311,7 @@ describe('the reply to a read round', () => {
     const { cluster, reads } = clusterRecordingReads();
     cluster.elect(1);
     const old = startRead(cluster, 7);
-    cluster.raft(1).onUnreachable(2, /* lostLog */ true);
+    cluster.raft(1).onPeerLostLog(2);
     cluster.turn(1);
     replyFrom(cluster, old, 2);
     assert.deepEqual(reads, []);
@@ -379,7 +379,7 @@ describe('the recipients of a read round', () => {
       for (const id of [2, 1]) cluster.elect(id);
     },
     'a disconnection': (cluster) => cluster.raft(1).onUnreachable(3),
-    "the loss of a follower's log": (cluster) => cluster.raft(1).onUnreachable(3, /* lostLog */ true),
+    "the loss of a follower's log": (cluster) => cluster.raft(1).onPeerLostLog(3),
     'a configuration change': (cluster) => cluster.replica(1).changeMembers({ voters: [1, 2, 3], learners: [4] }),
     'a periodic heartbeat': (cluster) => cluster.tick(1),
   };

@@ -264,7 +264,7 @@ const COMMANDS: { readonly [verb: string]: (context: CommandContext) => void } =
   'snapshot-failed': ({ cluster, id, args }) => cluster.raft(id).onSnapshotFailed(Number(args[1])),
   'install-failed': ({ cluster, id }) => cluster.replica(id).failInstall(),
   unreachable: ({ cluster, id, args }) => cluster.raft(id).onUnreachable(Number(args[1])),
-  'lost-log': ({ cluster, id, args }) => cluster.raft(id).onUnreachable(Number(args[1]), /* lostLog */ true),
+  'lost-log': ({ cluster, id, args }) => cluster.raft(id).onPeerLostLog(Number(args[1])),
   health: ({ cluster, id, args }) => cluster.raft(id).setHealth(args[1] as Health),
   'step-down': ({ cluster, id }) => cluster.forceStepDown(id),
   'transfer-leadership': ({ cluster, id, print }) => {
