@@ -135,6 +135,7 @@ export class LeaderState {
    * eligible, or if the backoff after a failed transfer has not elapsed.
    *
    * @param worstHealth - The worst health that the transferee may have.
+   * @param leaderHealth - The transfer does not wait for the leader's own disk if that is stalled.
    * @param requiredId - The only acceptable transferee, or zero to choose the healthiest follower.
    */
   transferLeadership(
@@ -177,10 +178,11 @@ export class LeaderState {
     return this.#followers.get(id)?.health ?? 'healthy';
   }
 
-  /** Appends an entry whose encoded size is `bytes`, and returns its index or the reason for rejecting it. */
+  /** Appends an entry, and returns its index or the reason for rejecting it. See `RaftNode.propose`. */
   propose(bytes: number, exemptBytes = 0): ProposeResult {
     if (this.#transfer.sentTimeoutNow) return { rejected: 'not-leader' };
     const uncommitted = this.#log.uncommittedBytes - exemptBytes;
+    // An entry that is larger than the limit is accepted once nothing else is uncommitted.
     if (uncommitted > 0 && uncommitted + bytes > this.#config.uncommittedBytesMax)
       return { rejected: 'uncommitted-limit' };
     const index = this.#log.append(this.term, bytes);
@@ -241,7 +243,7 @@ export class LeaderState {
     return confs.index <= commit && !confs.current.isVoter(this.#config.id);
   }
 
-  /** Called after entries were appended or compacted. */
+  /** Called after entries were appended or compacted, and after `RaftConfig.commitLimit` was raised. */
   onLogChanged(): void {
     this.#mayHaveMessages = true;
     this.#maybeCommit();
@@ -404,6 +406,7 @@ export class LeaderState {
     const isActive = (voter: ReplicaId) => voter === id || this.#followers.get(voter)?.active === true;
     const result = this.#log.confs.current.voteResult(isActive);
     for (const follower of this.#followers) follower.endWindow();
+    // A follower that was silent for the whole window may no longer hold back the compaction limit.
     this.#maybeCommit();
     return result === 'won';
   }
@@ -444,6 +447,7 @@ export class LeaderState {
   //          and `RaftLog.markDurable` ignores stale notifications for the leader's own log.
   // Tested:  transcripts/leader-disk-slow.txt, figure-8.txt; random.test.ts, which checks CommittedOnQuorum after every
   //          step.
+  /** Advances the commit index and the compaction limit, both of which follow from the match indexes. */
   #maybeCommit(): void {
     const log = this.#log;
     const index = this.#limitCommit(this.#log.confs.current.quorumValue(this.#matchOf));

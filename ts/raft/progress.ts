@@ -46,7 +46,7 @@ function leaderProgressStatus(id: ReplicaId, { durable, last }: RaftLog): Progre
  */
 export class Progress {
   readonly id: ReplicaId;
-  /** The replication session: a number that replies echo, so that those to an earlier `Progress` can be ignored. */
+  /** The replication session: a number that replies echo, so that stale replies can be ignored. */
   readonly session: number;
   readonly inflights: Inflights;
   /** The latest read round that was sent to the follower. */

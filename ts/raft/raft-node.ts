@@ -193,7 +193,8 @@ export class RaftNode {
    * `term`). A leader of an earlier term may lack them legitimately.
    */
   hasLostCommitted(leader: ReplicaId, leaderTerm: number, index: number, term: number): boolean {
-    const mayLead = leaderTerm > this.term || (leaderTerm === this.term && (this.#leader || leader) === leader);
+    const knowsOtherLeader = this.#leader !== 0 && this.#leader !== leader;
+    const mayLead = leaderTerm > this.term || (leaderTerm === this.term && !knowsOtherLeader);
     return mayLead && index > 0 && term > 0 && term <= leaderTerm && this.#log.contradictsCommitted(index, term);
   }
 
@@ -251,10 +252,12 @@ export class RaftNode {
    */
   campaign(): void {
     if (this.#role === 'leader' || this.installing) return;
-    const { canCampaign } = this.#candidateState;
-    if (!canCampaign && this.#leader !== 0) this.#becomeFollower(this.term, 0);
-    else if (canCampaign && (this.#config.preVote ?? true)) this.#becomePreCandidate();
-    else if (canCampaign) this.#becomeCandidate(/* isTransfer */ false);
+    if (!this.#candidateState.canCampaign) {
+      if (this.#leader !== 0) this.#becomeFollower(this.term, 0);
+      return;
+    }
+    if (this.#config.preVote ?? true) this.#becomePreCandidate();
+    else this.#becomeCandidate(/* isTransfer */ false);
   }
 
   /** Sets this replica's disk health. A leader with a full or stalled disk tries to transfer leadership. */
@@ -407,6 +410,7 @@ export class RaftNode {
   #takeNoopEntry(): LogEntry | null {
     const noopEntry = this.#noopEntry;
     this.#noopEntry = null;
+    // A newer leader may have overwritten the entry since the election.
     return noopEntry !== null && this.#log.matchesTerm(noopEntry.index, noopEntry.term) ? noopEntry : null;
   }
 
@@ -507,8 +511,8 @@ export class RaftNode {
   }
 
   /**
-   * Sends the commit index to the followers that no other message brings it to. Until this is called, they learn it
-   * only from the next append or periodic heartbeat.
+   * Sends a heartbeat with the commit index to each follower for which no append is due. Until this is called,
+   * followers learn the commit index only from the next append or periodic heartbeat.
    */
   announceCommit(): void {
     this.#leaderState?.announceCommit();
@@ -596,8 +600,6 @@ export class RaftNode {
   }
 
   // ---- Leadership transfer
-  //
-  // The 'full' argument below is the worst disk health that the transferee may have: anything but a stalled disk.
 
   /**
    * Starts a leadership transfer to the healthiest caught-up follower, even during the backoff after a failed transfer.
@@ -605,7 +607,9 @@ export class RaftNode {
    * eligible.
    */
   transferLeadership(): boolean {
-    return this.#leaderState?.transferLeadership('full', this.health, /* ignoreBackoff */ true) ?? false;
+    return (
+      this.#leaderState?.transferLeadership(/* worstHealth */ 'full', this.health, /* ignoreBackoff */ true) ?? false
+    );
   }
 
   /**
@@ -613,7 +617,10 @@ export class RaftNode {
    * the follower is not eligible, or the backoff after a failed transfer has not elapsed.
    */
   transferLeadershipTo(id: ReplicaId): boolean {
-    return this.#leaderState?.transferLeadership('full', this.health, /* ignoreBackoff */ false, id) ?? false;
+    return (
+      this.#leaderState?.transferLeadership(/* worstHealth */ 'full', this.health, /* ignoreBackoff */ false, id) ??
+      false
+    );
   }
 
   /**
@@ -764,15 +771,18 @@ export class RaftNode {
    */
   #stepDownIfUnhealthy(): void {
     const { health } = this.#candidateState;
-    if (health === 'full') this.#leaderState?.transferLeadership('degraded', health);
+    if (health === 'full') this.#leaderState?.transferLeadership(/* worstHealth */ 'degraded', health);
     if (health !== 'stalled' || this.#role === 'follower') return;
-    if (!this.#leaderState?.transferLeadership('full', health)) this.#becomeFollower(this.term, 0);
+    if (!this.#leaderState?.transferLeadership(/* worstHealth */ 'full', health)) this.#becomeFollower(this.term, 0);
   }
 
   /** Transfers leadership once this leader's removal is committed, or steps down if no transfer can start. */
   #stepDownIfRemoved(): void {
     const leaderState = this.#leaderState;
-    if (leaderState?.isRemoved === true && !leaderState.transferLeadership('full', this.#candidateState.health))
+    if (
+      leaderState?.isRemoved === true &&
+      !leaderState.transferLeadership(/* worstHealth */ 'full', this.#candidateState.health)
+    )
       this.#becomeFollower(this.term, 0);
   }
 

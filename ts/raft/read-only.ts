@@ -21,7 +21,7 @@ interface Round {
 
 /**
  * Converts a leader's `readRound` message to a heartbeat. A replica that may not reply yet (`RaftNode.mayEcho`) steps
- * that instead, so that it learns of the leader, or the leader of a newer term.
+ * the heartbeat instead, so that either the replica learns of the leader, or the leader learns of a newer term.
  */
 export function heartbeatOf({ from, to, term, session, commit }: ReadRoundMessage): Heartbeat {
   return { type: 'heartbeat', from, to, term, session, commit, compactionLimit: 0 };
@@ -106,7 +106,9 @@ export class ReadRounds {
     // A sole voter needs no reply, and a new configuration may need fewer than have arrived.
     this.#confirm();
     if (this.#unconfirmed.length === 0) return;
-    const [from, term, round] = [this.#id, this.#term, this.#latestRound];
+    const from = this.#id;
+    const term = this.#term;
+    const round = this.#latestRound;
     for (const follower of this.#recipients.kind === 'quorum' ? this.#recipients.followers : this.#otherVoters) {
       if (follower.sentRound >= round) continue;
       follower.sentRound = round;
@@ -130,7 +132,7 @@ export class ReadRounds {
     this.#confirm();
   }
 
-  /** Makes rounds go to all voters, until a new one is confirmed outside a joint configuration. */
+  /** Makes rounds go to all voters, until a new round is confirmed outside a joint configuration. */
   askAllVoters(): void {
     if (this.#recipients.kind === 'quorum') this.#recipients = { kind: 'allVoters', firstRound: this.#latestRound + 1 };
     this.#mayHaveRequests = true;
