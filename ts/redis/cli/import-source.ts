@@ -26,6 +26,7 @@ import { type CollectionType, isCollectionType } from '../../proto/collection-ty
 import { type CollectionSource, elementBytes } from '../client/elements.js';
 import { DATABASE_COUNT, databasePrefix, databaseRanges, RESERVED_PREFIX, storedKey } from '../proto/databases.js';
 import { readStreamState } from './stream-state.js';
+import { WriteDetector } from './write-detector.js';
 
 const SCAN_COUNT = 1_000;
 const BATCH_BYTES_MAX = 4 * MiB;
@@ -39,16 +40,6 @@ const LIST_COMMANDS = [
   ['search-indexes', 'FT._LIST'],
 ] as const;
 
-/** The counters from which writes are noticed. */
-interface WriteCounts {
-  /** The changes since the last save. */
-  readonly changes: number;
-  /** Identifies the last save. */
-  readonly save: string;
-  /** The calls of write commands, including those that changed nothing. */
-  readonly calls: number;
-}
-
 export class RedisSource implements ImportSource {
   readonly ranges: ImportSource['ranges'];
   readonly #server: SourceServer;
@@ -59,9 +50,6 @@ export class RedisSource implements ImportSource {
   #socketError: Error | undefined;
   /** The selected database. */
   #database = 0;
-  /** The counts at the last check. They start at infinity, so that the first check reports no write. */
-  #writes: WriteCounts = { changes: Number.POSITIVE_INFINITY, save: '', calls: Number.POSITIVE_INFINITY };
-  #writeCommands = new Set<string>();
   /** False once the server has refused HPTTL as unknown. */
   #supportsFieldTtls = true;
 
@@ -97,8 +85,7 @@ export class RedisSource implements ImportSource {
       await this.#connect();
       const scanId = await this.#identify();
       await this.#checkServerState();
-      this.#writeCommands = await this.#listWriteCommands();
-      yield* this.#scanDatabases(scanId);
+      yield* this.#scanDatabases(scanId, await this.#listWriteCommands());
     } catch (error) {
       throw sourceError(this.#server, this.#socketError ?? error);
     }
@@ -144,30 +131,13 @@ export class RedisSource implements ImportSource {
     }
   }
 
-  /** Returns none if the server refuses to list them. */
+  /** Returns the names of the server's write commands, or an empty set if it refuses COMMAND. */
   async #listWriteCommands(): Promise<Set<string>> {
     const commands = (await this.#redis.call('COMMAND').catch((error) => {
       if (!isReplyError(error)) throw error;
       return [];
     })) as [name: string, arity: number, flags: string[]][];
     return new Set(commands.filter(([, , flags]) => flags.includes('write')).map(([name]) => name));
-  }
-
-  /**
-   * Reports the writes since the previous call, which SCAN may miss. Expiry does not count as a write. A save resets the
-   * count of changes, so the calls decide then.
-   */
-  async #checkForWrites(): Promise<void> {
-    const info = (await Promise.all([this.#redis.info('persistence'), this.#redis.info('commandstats')])).join('\n');
-    const changes = Number(/^rdb_changes_since_last_save:(\d+)/m.exec(info)?.[1]);
-    const save = `${info.match(/^rdb_(saves|last_save_time):\d+/gm)}`;
-    let calls = 0;
-    for (const [, name = '', count] of info.matchAll(/^cmdstat_([^:]+):calls=(\d+)/gm))
-      if (this.#writeCommands.has(name)) calls += Number(count);
-    const before = this.#writes;
-    if (changes > before.changes || (save !== before.save && calls > before.calls))
-      this.#losses.lose('concurrent-writes');
-    this.#writes = { changes, save, calls };
   }
 
   /** Selects each database in turn. INFO alone is not enough, because some servers, such as eraft, may omit one. */
@@ -191,15 +161,15 @@ export class RedisSource implements ImportSource {
     }
   }
 
-  async *#scanDatabases(scanId: string | undefined): AsyncGenerator<ImportBatch> {
+  async *#scanDatabases(scanId: string | undefined, writeCommands: ReadonlySet<string>): AsyncGenerator<ImportBatch> {
     const { resume } = this.#selection;
     if (resume !== undefined && !new RegExp(`^${scanId}(\\.\\d+){3}$`).test(resume))
       throw cannotResume('Redis has restarted, or the position belongs to another server, database or prefix');
     const [, first = '0', cursor = '0', calls] = resume?.split('.') ?? [];
-    if (calls !== undefined) this.#writes = { ...this.#writes, calls: Number(calls) };
-    await this.#checkForWrites();
+    const writes = new WriteDetector(this.#redis, writeCommands, calls === undefined ? undefined : Number(calls));
+    if (await writes.poll()) this.#losses.lose('concurrent-writes');
     for await (const database of this.#selectDatabases(Number(first)))
-      yield* this.#scan(scanId, database === Number(first) ? cursor : '0');
+      yield* this.#scan(scanId, database === Number(first) ? cursor : '0', writes);
   }
 
   /** Returns the key under which eraft's Redis listener finds a key of the selected database. */
@@ -215,19 +185,19 @@ export class RedisSource implements ImportSource {
   }
 
   /** Reads the selected database. An empty batch before each SCAN carries the position at which to resume. */
-  async *#scan(scanId: string | undefined, firstCursor: string): AsyncGenerator<ImportBatch> {
+  async *#scan(scanId: string | undefined, firstCursor: string, writes: WriteDetector): AsyncGenerator<ImportBatch> {
     const { prefix } = this.#selection;
     const pattern = Buffer.from(`${prefix.toString('latin1').replace(/[\\*?[\]]/g, '\\$&')}*`, 'latin1');
     let cursor = firstCursor;
     do {
-      yield { entries: [], position: scanId && `${scanId}.${this.#database}.${cursor}.${this.#writes.calls}` };
+      yield { entries: [], position: scanId && `${scanId}.${this.#database}.${cursor}.${writes.calls}` };
       const reply = await this.#redis.callBuffer('SCAN', cursor, 'MATCH', pattern, 'COUNT', SCAN_COUNT);
       const [next, keys] = reply as [Buffer, Buffer[]];
       const types = await this.#queryEach('type', keys);
       for (const group of await this.#groupBySize(keys, types))
         yield { entries: await this.#fetch(group), position: undefined };
       yield* this.#readCollections(keys, types);
-      await this.#checkForWrites();
+      if (await writes.poll()) this.#losses.lose('concurrent-writes');
       cursor = next.toString();
     } while (cursor !== '0');
   }
@@ -262,7 +232,7 @@ export class RedisSource implements ImportSource {
       const hasFieldTtls = problem === undefined && (await this.#hasFieldTtls(part));
       const ttlMs = part.more ? PERMANENT : Number(await this.#redis.pttl(key));
       if (problem !== undefined || hasExpired(ttlMs)) {
-        // The key is skipped or has expired. An empty first part deletes the earlier parts.
+        // The key is skipped or has expired. Starting again with an empty part 0 deletes what was imported of it.
         if (part.part > 0) yield { key, collection, part: 0, more: true, elements: [] };
         return;
       }
@@ -285,7 +255,10 @@ export class RedisSource implements ImportSource {
     }
   }
 
-  /** Divides the supported strings into groups whose values fit into one batch. */
+  /**
+   * Divides the string keys into groups whose values fit into one batch. Reports the keys that cannot be imported
+   * because of their type or size.
+   */
   async #groupBySize(keys: Buffer[], types: string[]): Promise<Buffer[][]> {
     const strings = keys.filter((key, i) => {
       // The type is `none` if the key was deleted after SCAN returned it.
@@ -295,7 +268,7 @@ export class RedisSource implements ImportSource {
     });
     const lengths = await this.#queryEach('strlen', strings);
     const groups: Buffer[][] = [];
-    let bytesLeft = -1;
+    let bytesLeft = 0;
     for (const [i, key] of strings.entries()) {
       const length = Number(lengths[i]);
       const problem = this.#findKeyProblem(key, length);
@@ -303,7 +276,7 @@ export class RedisSource implements ImportSource {
         this.#losses.skipKey(key, problem);
         continue;
       }
-      if (length > bytesLeft) {
+      if (groups.length === 0 || length > bytesLeft) {
         groups.push([]);
         bytesLeft = BATCH_BYTES_MAX;
       }

@@ -13,6 +13,7 @@ const STREAM_ID_MAX = '18446744073709551615-18446744073709551615';
 const UNUSED_DEDUPLICATION = { 'pids-tracked': '0', 'idmp-duration': '100', 'idmp-maxsize': '100' };
 /** The idle time of a pending entry that XNACK has released. It has no consumer, and can be claimed at once. */
 const RELEASED = '-1';
+const PENDING_PER_CALL = 256;
 
 /** Picks fields from a reply of XINFO. It omits those that are null, or that this version of Redis lacks. */
 function pick(reply: unknown, ...names: string[]): Bytes[] {
@@ -36,10 +37,10 @@ export async function* readStreamState(source: Stream): AsyncGenerator<Element[]
   }
 }
 
+/** Yields a group's pending entries. XPENDING reports idle times, which become Unix times of the last delivery. */
 async function* readPending(source: Stream, group: Bytes): AsyncGenerator<Element[]> {
-  const count = 256;
   for (let start = '-'; start !== `(${STREAM_ID_MAX}`; ) {
-    const reply = await source.call('xpending', source.key, group, start, '+', count);
+    const reply = await source.call('xpending', source.key, group, start, '+', PENDING_PER_CALL);
     const pending = reply as [id: Bytes, consumer: Bytes, idleMs: string, deliveries: string][];
     if (pending.some(([, , idleMs]) => idleMs === RELEASED)) source.losses.lose('released-entries', source.key);
     const nowMs = Date.now();
@@ -51,7 +52,7 @@ async function* readPending(source: Stream, group: Bytes): AsyncGenerator<Elemen
       idleMs === RELEASED ? '0' : `${Math.max(0, nowMs - Number(idleMs))}`,
       deliveries,
     ]);
-    if (pending.length < count) return;
+    if (pending.length < PENDING_PER_CALL) return;
     start = `(${textOf(pending.at(-1)?.[0])}`;
   }
 }
