@@ -3,7 +3,7 @@ import type { Permission } from '../../kv/auth/access-control.js';
 import type { RedisCommandName, RedisCommandSpec } from '../proto/commands.js';
 import type { PipelinedReads } from './pipelined-reads.js';
 import type { ReplicatedCommand } from './replicated-command.js';
-import type { ReplyOrPromise } from './replies.js';
+import { OK, type ReplyOrPromise } from './replies.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
 
@@ -46,6 +46,16 @@ export interface RedisCommand extends RedisCommandSpec, Handler {
   readonly permissions: NonNullable<Handler['permissions']>;
   /** True if its only key is its first argument, and its shard executes it as it was received. */
   readonly isPlain: boolean;
+}
+
+/** Defines a command that replies OK unless `run` throws. */
+export function okCommand(run: (session: Session, args: Args) => void): Handler {
+  return {
+    run(session, args) {
+      run(session, args);
+      return OK;
+    },
+  };
 }
 
 export function argAt(args: Args, index: number): Buffer {

@@ -4,12 +4,12 @@ import { KEY_WORK } from '../../kv/auth/quota.js';
 import { acceptsWordCount } from '../proto/commands.js';
 import { DATABASE_COUNT } from '../proto/databases.js';
 import { argAt, type RedisCommand } from './command.js';
-import { NO_AUTH } from './connection-commands.js';
 import { parseDatabase } from './databases.js';
 import {
   catchToReply,
   errorOfReply,
   lowerCaseArg,
+  NO_AUTH,
   OK,
   QUEUED,
   type ReplyOrPromise,

@@ -38,8 +38,17 @@ export function map(resp3: boolean, fields: Readonly<Record<string, Reply>>): Re
   return `${resp3 ? `%${pairs.length}` : `*${2 * pairs.length}`}\r\n${pairs.join('')}`;
 }
 
+/**
+ * Encodes text as a verbatim string in RESP3, whose length includes the 4-byte `txt:` prefix, and as a bulk string in
+ * RESP2.
+ */
+export function verbatimText(resp3: boolean, text: string): Reply {
+  return resp3 ? `=${text.length + 4}\r\ntxt:${text}\r\n` : bulk(text);
+}
+
 export { errorOfReply, RedisError, throwRedisError };
 
+export const NO_AUTH = 'NOAUTH Authentication required.';
 export const SYNTAX_ERROR = 'ERR syntax error';
 
 export const wrongArityMessage = (name: string): string => `ERR wrong number of arguments for '${name}' command`;

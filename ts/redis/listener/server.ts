@@ -23,11 +23,12 @@ import { ArrivalClock } from './arrival-clock.js';
 import { Authenticator } from './authenticator.js';
 import { blockingCommands } from './blocking-commands.js';
 import { Broker } from './broker.js';
+import { clientCommands } from './client-commands.js';
 import { ClientMemory } from './client-memory.js';
 import type { RedisCommand } from './command.js';
 import { defineCommands } from './command-table.js';
 import { RedisConnection } from './connection.js';
-import { CONNECTION_COMMANDS, serverCommands, TRANSACTION_COMMANDS } from './connection-commands.js';
+import { CONNECTION_COMMANDS, TRANSACTION_COMMANDS } from './connection-commands.js';
 import type { ClusterState, RedisContext } from './context.js';
 import { Dispatcher } from './dispatch.js';
 import { KEY_COMMANDS } from './key-commands.js';
@@ -38,6 +39,7 @@ import { ReadBatcher } from './read-batcher.js';
 import { ScriptQueues } from './script-queue.js';
 import { scriptCommands } from './scripts.js';
 import { Sentinel, sentinelCommands } from './sentinel.js';
+import { serverCommands } from './server-commands.js';
 import { Session, type SessionConnection } from './session.js';
 import { Siblings } from './siblings.js';
 import { RedisStats } from './stats.js';
@@ -296,6 +298,7 @@ export function commandTable(
     ...scriptCommands(siblings),
     ...pubsubCommands(broker, timeSlicer),
     ...CONNECTION_COMMANDS,
+    ...clientCommands(context, sessions),
     ...serverCommands(context, unixMs, broker.keyspaceEvents, sessions),
     ...sentinelCommands(sentinel),
   });
