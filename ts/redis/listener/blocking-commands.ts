@@ -6,7 +6,7 @@ import { storedKey } from '../proto/databases.js';
 import { streamReadLayout } from '../proto/keys.js';
 import { BlockedClient, type Wait } from './blocked-client.js';
 import { argAt, type Handler, type Handlers } from './command.js';
-import { permissionsOf, replicate } from './command-table.js';
+import { permissionsOf, toReplicatedCommand } from './command-table.js';
 import type { RedisContext } from './context.js';
 import { ReadRun } from './read-run.js';
 import { errorOfReply, lowerCaseArg, type Reply, toByteString } from './replies.js';
@@ -96,9 +96,9 @@ export function blockingCommands(context: RedisContext) {
       const withdrawal = store.createWithdrawal();
       const attempt = (words: Args): Promise<Reply> =>
         spec.isReadOnly
-          ? ReadRun.readOne(session, replicate(spec, session, words, database))
+          ? ReadRun.readOne(session, toReplicatedCommand(spec, session, words, database))
           : session
-              .runReplicated(replicate(spec, session, words, database), withdrawal)
+              .runReplicated(toReplicatedCommand(spec, session, words, database), withdrawal)
               .finally(() => withdrawal.onFinished());
       const wait = waitOf(args, session);
       if (wait === undefined) return attempt(args);

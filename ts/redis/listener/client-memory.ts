@@ -130,14 +130,14 @@ export class ClientMemory {
   /**
    * Returns whether the connection may add `bytes` without waiting. It may become overdrawn for that.
    *
-   * @param isItsTurn - True for the first waiter, and for a command that has waited but needs more than it has
+   * @param mayOvertake - True for the first waiter, and for a command that has waited but needs more than it has
    *   reserved.
    */
-  tryAdmit(account: MemoryAccount, bytes: number, isItsTurn = false): boolean {
+  tryAdmit(account: MemoryAccount, bytes: number, mayOvertake = false): boolean {
     if (account.bytes + bytes <= ALLOWANCE_BYTES) return true;
-    const mayOvertake = isItsTurn || !this.#waiting.has(account.owner.user()?.fairShare);
-    if (mayOvertake && this.#fits(account, bytes)) return true;
-    return (isItsTurn || this.#waiting.userCount === 0) && this.#tryOverdraw(account);
+    const isNextOfUser = mayOvertake || !this.#waiting.has(account.owner.user()?.fairShare);
+    if (isNextOfUser && this.#fits(account, bytes)) return true;
+    return (mayOvertake || this.#waiting.userCount === 0) && this.#tryOverdraw(account);
   }
 
   /** Adds `bytes` in a later turn, when there is room, unless the connection closes first. Returns a way to cancel. */
@@ -231,7 +231,7 @@ export class ClientMemory {
     }
     this.#overdraft?.account.waiters.forEach(this.#grant);
     this.#waiting.serve((waiter) => {
-      const isAdmitted = this.tryAdmit(waiter.account, waiter.bytes, /* isItsTurn */ true);
+      const isAdmitted = this.tryAdmit(waiter.account, waiter.bytes, /* mayOvertake */ true);
       if (isAdmitted) this.#grant(waiter);
       return isAdmitted;
     });

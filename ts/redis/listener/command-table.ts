@@ -23,7 +23,7 @@ export function permissionsOf(spec: RedisCommandSpec, args: Args, database: numb
 }
 
 /** Returns a command on keys in the form that its shard executes. */
-export function replicate(
+export function toReplicatedCommand(
   spec: RedisCommandSpec,
   { caller }: Session,
   args: Args,
@@ -36,7 +36,7 @@ export function replicate(
 function keyHandler(spec: RedisCommandSpec): Handler {
   return {
     ordering: spec.isReadOnly ? 'keyRead' : 'write',
-    replicated: (session, args, database) => replicate(spec, session, args, database),
+    replicated: (session, args, database) => toReplicatedCommand(spec, session, args, database),
   };
 }
 

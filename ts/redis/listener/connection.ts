@@ -18,7 +18,7 @@ import { InputMemory, PARSE_STEP_BYTES } from './input-memory.js';
 import { COMMAND_TIMEOUT_MS, isOutage } from './outage.js';
 import { ReadRun } from './read-run.js';
 import { errorReply, type Reply } from './replies.js';
-import { ReplyMemory } from './reply-accounting.js';
+import { ReplyMemory } from './reply-memory.js';
 import { ReplyWriter, type SocketOutput } from './reply-writer.js';
 import { RequestQueue, TOO_LARGE } from './request-queue.js';
 import { memoryBytesOf, RequestReader } from './request-reader.js';

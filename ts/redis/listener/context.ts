@@ -1,7 +1,7 @@
 import type { Clock, Random } from '../../base/clock.js';
 import type { Logger } from '../../base/logger.js';
 import type { SharedCounts } from '../../server/common/shared-counts.js';
-import type { StatusSource } from './listeners.js';
+import type { StatusSource } from './cluster-nodes.js';
 import type { Siblings } from './siblings.js';
 import type { RedisStats } from './stats.js';
 import type { RedisStore } from './store.js';

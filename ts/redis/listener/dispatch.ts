@@ -82,7 +82,7 @@ export class Dispatcher {
     const command = queue.command();
     try {
       if (command === undefined) return throwRedisError(this.#rejectionOf(queue.args()));
-      validateCommand(session, command, queue);
+      admitKnownCommand(session, command, queue);
       return command;
     } catch (error) {
       // If a MULTI is open, its EXEC now fails with EXECABORT.
@@ -148,8 +148,8 @@ function addToTransaction(session: Session, { replicated, run, isReadOnly }: Red
   return session.transaction.add({ isLocal: replicated === undefined, isReadOnly, prepare }, args);
 }
 
-/** Implements `Dispatcher.admit`. It also charges the quota, and tells an open transaction about a SELECT. */
-function validateCommand(session: Session, command: RedisCommand, queue: RequestQueue): void {
+/** Implements `Dispatcher.admit`. It also tells an open transaction about a SELECT. */
+function admitKnownCommand(session: Session, command: RedisCommand, queue: RequestQueue): void {
   const { name } = command;
   const wordCount = queue.wordCount();
   if (!acceptsWordCount(command, wordCount)) throwWrongArity(name);

@@ -10,7 +10,7 @@ import type { FullNodeStatus } from '../../kv/status/status.js';
 import { shareCalls } from '../../server/common/shared-calls.js';
 import type { RedisChangeFeed } from './change-feed.js';
 import type { RedisContext } from './context.js';
-import { STATUS_TIMEOUT_MS } from './listeners.js';
+import { STATUS_TIMEOUT_MS } from './cluster-nodes.js';
 import { throwRedisError } from './replies.js';
 import type { RedisStore } from './store.js';
 import type { Subscriber } from './user-subscriptions.js';

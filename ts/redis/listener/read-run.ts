@@ -20,18 +20,18 @@ import { databasePrefix, storedKey } from '../proto/databases.js';
 import { encodeCommand, ReadCommands, type RedisReads, type RedisReplies } from '../proto/reads.js';
 import { argAt, type RedisCommand } from './command.js';
 import type { CommandRun, RunOutput } from './command-run.js';
-import { replicate } from './command-table.js';
+import { toReplicatedCommand } from './command-table.js';
 import { PipelinedReads } from './pipelined-reads.js';
 import type { ReplicatedCommand } from './replicated-command.js';
 import { errorReplyOrThrow, type Reply } from './replies.js';
-import { NoRoomError } from './reply-accounting.js';
+import { NoRoomError } from './reply-memory.js';
 import { RequestQueue } from './request-queue.js';
 import { type Args, toRawRequest } from './request-reader.js';
 import type { Session } from './session.js';
 
 const COMMANDS_MAX = 128;
 /** No command joins a request of this size. A request may be answered only in part, and its rest is encoded again. */
-const REQUEST_BYTES = 64 * KiB;
+const REQUEST_BYTES_TARGET = 64 * KiB;
 /** The encoded size of a word, beyond its bytes. */
 const WORD_FRAMING_BYTES = 16;
 /** The most commands in one `getMany`. It is low, because each can return a megabyte. */
@@ -112,7 +112,7 @@ export class ReadRun implements CommandRun {
     const session = this.#session;
     if (!queue.isPlain())
       this.#replicated[this.requests.length] = queue.command()?.replicated?.(session, queue.args(), session.database);
-    return withSimilar ? queue.countSimilar(COMMANDS_MAX - this.requests.length, REQUEST_BYTES) : 1;
+    return withSimilar ? queue.countSimilar(COMMANDS_MAX - this.requests.length, REQUEST_BYTES_TARGET) : 1;
   }
 
   start(output: RunOutput): void {
@@ -163,7 +163,7 @@ export class ReadRun implements CommandRun {
   #send(request: ShardRequest, output: RunOutput): Promise<void> {
     const { store, caller } = this.#session;
     if (caller?.fairShare && store.reader.pendingCount >= PENDING_READS_MANY) request.costMax = UNQUEUED_COST_LOW;
-    return this.#await(store.reader.read(request.shard, request), request, output);
+    return this.#awaitReplies(store.reader.read(request.shard, request), request, output);
   }
 
   #countStringReads(): number {
@@ -183,8 +183,8 @@ export class ReadRun implements CommandRun {
     let hasUndeclaredKeys = false;
     const end = Math.min(countMax, this.requests.length);
     const areAllPlain = this.#replicated.length === 0;
-    let count = areAllPlain && onlyShard !== undefined ? this.requests.addReads(0, end, REQUEST_BYTES, commands) : 0;
-    for (; count < end && commands.respBytes < REQUEST_BYTES; count++) {
+    let count = areAllPlain && onlyShard !== undefined ? this.requests.addReads(0, end, REQUEST_BYTES_TARGET, commands) : 0;
+    for (; count < end && commands.respBytes < REQUEST_BYTES_TARGET; count++) {
       if (onlyShard === undefined && count > 0 && this.#shardOfCommand(count) !== shard) break;
       if (!this.#tryAdd(count, commands)) break;
       if (this.requests.command(count)?.hasUndeclaredKeys) hasUndeclaredKeys = true;
@@ -236,7 +236,7 @@ export class ReadRun implements CommandRun {
     return keys.length < 2 || keys.every((key) => reader.shardOf(key) === shard) ? shard : undefined;
   }
 
-  #await(replies: Promise<RedisReplies>, request: ShardRequest, output: RunOutput): Promise<void> {
+  #awaitReplies(replies: Promise<RedisReplies>, request: ShardRequest, output: RunOutput): Promise<void> {
     return replies.then(
       (received) => this.#onReplies(received, request, output),
       (error) => this.#onError(error, request, output),
@@ -306,7 +306,7 @@ export class ReadRun implements CommandRun {
       deadline: reader.newDeadline(),
       submit,
     };
-    return this.#await(this.#session.schedule(execution), request, output);
+    return this.#awaitReplies(this.#session.schedule(execution), request, output);
   }
 
   /** Sends the reply of the first command part by part, as fast as the client reads it. */
@@ -348,7 +348,7 @@ export class ReadRun implements CommandRun {
     const replies = Array.from({ length: count }, async (_, i) => {
       const command = this.requests.command(i);
       const replicated =
-        this.#replicated[i] ?? replicate(command as RedisCommand, session, this.requests.args(i), session.database);
+        this.#replicated[i] ?? toReplicatedCommand(command as RedisCommand, session, this.requests.args(i), session.database);
       return await (command?.readAcrossShards?.(session, replicated.args, stringReads) ??
         session.runReplicated(replicated));
     });

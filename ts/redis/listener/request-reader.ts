@@ -34,8 +34,8 @@ export const REQUEST_BYTES_MAX = LIMITS.redisBytesMax;
  */
 export const REQUEST_ARGS_MAX = 262_144;
 /** The largest argument count and argument size that Redis accepts. Larger ones are protocol errors. */
-const ARGS_MAX = 2 ** 31 - 1;
-const ARG_BYTES_MAX = 512 * MiB;
+const MULTIBULK_LENGTH_MAX = 2 ** 31 - 1;
+const BULK_LENGTH_MAX = 512 * MiB;
 /** The limit on an inline command. */
 const LINE_BYTES_MAX = 64 * KiB;
 /**
@@ -155,7 +155,7 @@ export class RequestReader {
       // Redis calls a request's array a multibulk, and each argument a bulk. It ignores an array of zero or negative
       // length.
       const isNegative = this.#buffer[this.#validatedEnd + 1] === MINUS;
-      const magnitude = this.#readLength(this.#validatedEnd + (isNegative ? 2 : 1), 'multibulk', ARGS_MAX);
+      const magnitude = this.#readLength(this.#validatedEnd + (isNegative ? 2 : 1), 'multibulk', MULTIBULK_LENGTH_MAX);
       if (magnitude === undefined) return undefined;
       const count = isNegative ? 0 : magnitude;
       this.#isTooLarge = count - 1 > REQUEST_ARGS_MAX;
@@ -179,7 +179,7 @@ export class RequestReader {
     for (; index < request.wordCount && end < bytes.length; index++) {
       if (index > 0) this.#checkLineEnd(end);
       if (bytes[end] !== DOLLAR) throwProtocolError(`expected '$', got '${bytes.toString('latin1', end, end + 1)}'`);
-      const length = this.#readLength(end + 1, 'bulk', ARG_BYTES_MAX);
+      const length = this.#readLength(end + 1, 'bulk', BULK_LENGTH_MAX);
       if (length === undefined) break;
       addWord(request, index, this.#validatedEnd - start, length);
       end = this.#validatedEnd + length + 2; // the word and its CRLF

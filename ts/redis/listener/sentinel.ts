@@ -2,8 +2,8 @@
 // reported as the master. Any node serves every command, so reporting a stale master costs an extra hop but loses no
 // data.
 import type { Broker } from './broker.js';
+import { discoverLostNodes, discoverRedisNodes, type RedisNode, type StatusSource } from './cluster-nodes.js';
 import type { Handler, Handlers } from './command.js';
-import { discoverLostNodes, discoverRedisNodes, type RedisNode, type StatusSource } from './listeners.js';
 import { array, bulk, map, type Reply, throwRedisError } from './replies.js';
 import type { Siblings } from './siblings.js';
 

@@ -18,7 +18,7 @@ import { selectCommand } from './databases.js';
 import type { ReadBatcher } from './read-batcher.js';
 import { postProcessReply, type ReplicatedCommand } from './replicated-command.js';
 import type { Reply } from './replies.js';
-import type { ReplyMemory } from './reply-accounting.js';
+import type { ReplyMemory } from './reply-memory.js';
 import type { PausableConnection, ScriptQueues } from './script-queue.js';
 import type { RedisStore } from './store.js';
 import type { StreamSlots } from './stream-slots.js';

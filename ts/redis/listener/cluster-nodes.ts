@@ -1,4 +1,5 @@
-// Finds the cluster's Redis listeners. Each node includes its Redis address in its status.
+// Asks the cluster which of its nodes have a Redis listener, and which are lost. Each node includes its Redis address
+// in its status.
 
 import type { FullClusterStatus, FullNodeStatus } from '../../kv/status/status.js';
 import { type HostPort, tryParseHostPort } from '../../transport/address.js';
