@@ -1,4 +1,4 @@
-// Commands on a whole database, across all shards: KEYS, SCAN, DBSIZE and FLUSHDB.
+// Commands on a whole database, across all shards: KEYS, SCAN, DBSIZE, FLUSHDB and FLUSHALL.
 
 import { randomInt } from 'node:crypto';
 import { fromLatin1 } from '../../base/bytes.js';
@@ -32,6 +32,9 @@ import type { TimeSlicer } from './time-slicer.js';
 
 const PAGE_BYTES = 32 * KiB;
 const CURSOR_CACHE_BYTES_MAX = 8 * MiB;
+/** Cursors are below this number, because `randomInt` supports no wider range. */
+const CURSOR_END = 2 ** 48;
+/** The default and the limit of SCAN's option COUNT. */
 const COUNT_DEFAULT = 10;
 const COUNT_MAX = 10_000;
 
@@ -98,7 +101,8 @@ function parseScanOptions(args: Args): { pattern: string; limit: number; type: s
   if (!/^\d{1,20}$/.test(lowerCaseArg(args[1]))) throwRedisError('ERR invalid cursor');
   const options = { pattern: '*', limit: COUNT_DEFAULT, type: undefined as string | undefined };
   for (let index = 2; index < args.length; index += 2) {
-    const [name, value] = [lowerCaseArg(args[index]), args[index + 1] ?? throwRedisError(SYNTAX_ERROR)];
+    const name = lowerCaseArg(args[index]);
+    const value = args[index + 1] ?? throwRedisError(SYNTAX_ERROR);
     if (name === 'match') options.pattern = toByteString(value);
     else if (name === 'type') options.type = lowerCaseArg(value);
     else if (name === 'count' && parseInteger(value) > 0) options.limit = Math.min(parseInteger(value), COUNT_MAX);
@@ -134,11 +138,11 @@ function scan(timeSlicer: TimeSlicer, session: Session, args: Args, cursors: Mir
     for await (const page of scanKeyPages(session, pattern, { limit, ...(gt && { gt }) })) {
       const ofType = page.filter((each) => type === undefined || each.type === type);
       found.push(...(await filterMatches(timeSlicer, session, ofType, pattern)).map(encodeValue));
-      for (const { key } of page) {
-        if (--remaining > 0) continue;
-        cursor = String(randomInt(1, 2 ** 48));
-        cursors.add(cursor, key, session.caller?.name);
-      }
+      remaining -= page.length;
+      const last = page.at(-1);
+      if (remaining > 0 || last === undefined) continue;
+      cursor = String(randomInt(1, CURSOR_END));
+      cursors.add(cursor, last.key, session.caller?.name);
     }
     return array([bulk(cursor), array(found)]);
   });
@@ -150,25 +154,27 @@ async function dbSize(session: Session): Promise<Reply> {
   return integer(count);
 }
 
-/** Deletes the keys in `ranges`, and removes each range from that array once it is empty. Not atomic. */
-async function flush(session: Session, args: Args, ranges: RangeOptions<string>[]): Promise<Reply> {
+/** Deletes the keys in `ranges`. Not atomic. */
+async function flush(session: Session, args: Args, ranges: readonly RangeOptions<string>[]): Promise<Reply> {
   const mode = args.length === 1 ? 'sync' : lowerCaseArg(args[1]);
   if (args.length > 2 || (mode !== 'sync' && mode !== 'async')) throwRedisError(SYNTAX_ERROR);
   // The later writes of the user's other connections wait for a deleteRange. The limit lets them run between calls.
   const limit = LIMITS.deleteRangeKeysMax;
-  const deleteBatch = async (): Promise<boolean> => {
-    const { count } = await session.paced(() => session.store.deleteRange({ ...ranges[0], limit }));
-    session.caller?.chargeWork(WORK_PER_REQUEST + KEY_WORK * count);
-    if (count < limit) ranges.shift();
-    return ranges.length > 0;
-  };
-  const throwPartialFailure = (cause: Error): never => {
-    throw new EraftError('ERAFT_OUTCOME_UNKNOWN', `some keys were deleted before this error: ${cause.message}`, {
-      cause,
-    });
-  };
-  for (let mayHaveMore = await deleteBatch(); mayHaveMore; )
-    mayHaveMore = await deleteBatch().catch(throwPartialFailure);
+  let hasBegun = false;
+  try {
+    for (const range of ranges) {
+      for (let mayHaveMore = true; mayHaveMore; ) {
+        const { count } = await session.paced(() => session.store.deleteRange({ ...range, limit }));
+        session.caller?.chargeWork(WORK_PER_REQUEST + KEY_WORK * count);
+        hasBegun = true;
+        mayHaveMore = count >= limit;
+      }
+    }
+  } catch (cause) {
+    if (!hasBegun) throw cause;
+    const message = `some keys were deleted before this error: ${(cause as Error).message}`;
+    throw new EraftError('ERAFT_OUTCOME_UNKNOWN', message, { cause });
+  }
   return OK;
 }
 
@@ -189,6 +195,7 @@ function patternCommand(patternOf: (args: Args) => string): Handler {
 const ALL_KEYS_COMMAND = patternCommand(() => '*');
 
 function flushCommand(scope: 'database' | 'all'): Handler {
+  // Database 0 has the empty prefix, which covers the keys of all databases.
   const prefix = (database: number): Buffer => storedPrefix(scope === 'all' ? 0 : database, '*');
   return {
     ...ALL_KEYS_COMMAND,
