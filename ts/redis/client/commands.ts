@@ -25,6 +25,8 @@ import { EVAL } from './scripts.js';
 import type { RequestSequence } from './sequence.js';
 
 const OPTION_NAMES = ['bytes', ...CALL_OPTION_NAMES];
+/** An error quotes this much of a command's name. Every valid name is shorter. */
+const QUOTED_NAME_BYTES_MAX = 32;
 
 interface ExecutedRequest {
   readonly result: RedisResult;
@@ -128,7 +130,7 @@ export function encodeWord(word: unknown): Buffer {
 
 /** Checks the command's name and arity, and finds its keys. */
 function parseCommand(args: CommandWords): { args: CommandWords; keys: CommandWords } {
-  const name = args[0]?.toString('utf8', 0, 32).toLowerCase() ?? '';
+  const name = args[0]?.toString('utf8', 0, QUOTED_NAME_BYTES_MAX).toLowerCase() ?? '';
   const spec = redisCommandSpec(args);
   if (spec?.keys === undefined || !spec.runsInStateMachine || spec.isInternal)
     throw rejection(`ERR unknown command '${name}'. This method runs only commands on keys, EVAL and EVAL_RO`);

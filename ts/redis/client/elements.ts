@@ -33,6 +33,8 @@ const LENGTH_COMMANDS = { hash: 'hlen', list: 'llen', set: 'scard', zset: 'zcard
 /** How many elements `readAll` requests at first, and at most. It adapts the number to `PAGE_BYTES_TARGET`. */
 const PAGE_ELEMENTS = { first: 32, max: 2_000 };
 const PAGE_BYTES_TARGET = 1 * MiB;
+/** A page that does not fit into a reply is requested again with its count divided by this. */
+const RETRY_DIVISOR = 4;
 
 export const textOf = (word: unknown): string =>
   types.isUint8Array(word) ? Buffer.from(word).toString() : String(word);
@@ -58,7 +60,7 @@ export async function readPage(
     return await readByRank(source, Number(cursor ?? 0), count);
   } catch (error) {
     if (count === 1 || !isTooLarge(error)) throw error;
-    return await readPage(source, cursor, Math.ceil(count / 4));
+    return await readPage(source, cursor, Math.ceil(count / RETRY_DIVISOR));
   }
 }
 

@@ -105,7 +105,12 @@ export interface RequestAttempt {
   readonly omitsKeys: boolean;
 }
 
+/** Each declared key is a subcommand, and all of them must fit into one write batch. */
 export const DECLARED_KEYS_MAX = 16_000;
+/** The space that a request and its declared keys leave for the rest of their batch. */
+const BATCH_MARGIN_BYTES = 64 * KiB;
+/** Up to this length, a loop compares keys faster than the native call of `Buffer.compare`. */
+const SHORT_KEY_BYTES_MAX = 64;
 
 /** Returns the size that the commands have in the Raft log, once the shard has stored their scripts. */
 export function encodedBytes(commands: readonly CommandWords[]): number {
@@ -172,8 +177,7 @@ function keysToDeclare(keys: CommandWords, subcommandCount: number, valueBytes: 
     return [first];
   const unique = declarableKeys(keys) ?? outermostKeys(keys.filter(isValidKey));
   const bytes = unique.reduce((sum, key) => sum + COMMAND_HEADER_BYTES + key.length, valueBytes);
-  // The 64 KiB are a margin for the rest of the batch.
-  const fits = subcommandCount + unique.length <= DECLARED_KEYS_MAX && bytes <= LIMITS.redisBatchBytesMax - 64 * KiB;
+  const fits = subcommandCount + unique.length <= DECLARED_KEYS_MAX && bytes <= LIMITS.redisBatchBytesMax - BATCH_MARGIN_BYTES;
   return fits ? unique : unique.filter((_, i) => i === 0 || i === unique.length - 1);
 }
 
@@ -189,9 +193,10 @@ export function declarableKeys(keys: CommandWords): CommandWords | undefined {
   return distinctKeysDescending([...distinct].map(([, key]) => key));
 }
 
-/** Returns the greatest and the least key. */
 function outermostKeys(keys: CommandWords): CommandWords {
-  return [1, -1].map((sign) => keys.reduce((a, b) => (sign * compareKeys(b, a) > 0 ? b : a)));
+  const greatest = keys.reduce((a, b) => (compareKeys(b, a) > 0 ? b : a));
+  const least = keys.reduce((a, b) => (compareKeys(b, a) < 0 ? b : a));
+  return [greatest, least];
 }
 
 function distinctKeysDescending(keys: CommandWords): CommandWords {
@@ -199,10 +204,10 @@ function distinctKeysDescending(keys: CommandWords): CommandWords {
   return sorted.filter((key, i) => i === 0 || compareKeys(key, sorted[i - 1] ?? key) !== 0);
 }
 
-/** Like `Buffer.compare`, whose native call costs more than comparing short keys here. */
+/** Like `Buffer.compare`. */
 function compareKeys(a: Buffer, b: Buffer): number {
   const length = Math.min(a.length, b.length);
-  if (length > 64) return Buffer.compare(a, b);
+  if (length > SHORT_KEY_BYTES_MAX) return Buffer.compare(a, b);
   for (let i = 0; i < length; i++) if (a[i] !== b[i]) return (a[i] ?? 0) - (b[i] ?? 0);
   return a.length - b.length;
 }

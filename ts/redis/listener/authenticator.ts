@@ -27,7 +27,7 @@ export class Authenticator {
   readonly #unauthenticated = new Map<Connection, { readonly timer: Timer; bytes: number }>();
 
   constructor(access: AccessControl, slots: Slots, threadCount: number, clock: Clock, timeoutMs: number) {
-    // At most a tenth of the connections may be unauthenticated.
+    // At most a tenth of the node's connections may be unauthenticated, and each listener thread gets an equal part.
     this.#unauthenticatedMax = slots.capacity / 10 / threadCount;
     this.#access = access;
     this.#slots = slots;

@@ -19,6 +19,9 @@ export const REPLY_BYTES_MAX = 64 * MiB;
 export const ALLOWANCE_BYTES = 64 * KiB;
 /** Reservations leave the rest of the pool to the replies of writes, whose size is not known in advance. */
 const RESERVABLE_FRACTION = 0.75;
+/** A user who holds less of the pool than this is not made to wait by `isFullFor`. */
+const HEAVY_USER_FRACTION = 1 / 16;
+/** A connection that has waited this long for memory is closed. */
 const WAIT_MS_MAX = 60_000;
 /** How long others may wait for the overdrawn connection, even if its client keeps up the minimum rate. */
 const OVERDRAFT_MS_MAX = 30_000;
@@ -96,13 +99,13 @@ export class ClientMemory {
   }
 
   /**
-   * Returns true if replies without a reservation have used up the rest of the pool, and the connection's user has at
-   * least a sixteenth of it. A write whose reply may be large must then reserve memory first.
+   * Returns true if replies without a reservation have used up the rest of the pool, and the connection's user holds
+   * much of the pool. A write whose reply may be large must then reserve memory first.
    */
   isFullFor({ owner }: MemoryAccount): boolean {
     const { capacity } = this.pool;
     return (
-      this.#reservations.used >= capacity && (this.#chargedByUser.get(owner.user()?.fairShare) ?? 0) >= capacity / 16
+      this.#reservations.used >= capacity && (this.#chargedByUser.get(owner.user()?.fairShare) ?? 0) >= HEAVY_USER_FRACTION * capacity
     );
   }
 

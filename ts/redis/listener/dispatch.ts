@@ -26,10 +26,14 @@ import type { Session } from './session.js';
 const NAMES_MAX = 65_536;
 /** Longer than the name of any command. */
 const NAME_BYTES_MAX = 32;
+/** How many words of an unknown command its error quotes, and how much of each. */
+const QUOTED_WORDS_MAX = 8;
+const QUOTED_BYTES_MAX = 128;
 const TOO_LARGE_ERROR = `ERR request exceeds maximum allowed size (${REQUEST_BYTES_MAX} bytes or ${REQUEST_ARGS_MAX} arguments); split it into smaller ones`;
 
 const toLowerCase = (byte: number): number => (byte >= 0x41 && byte <= 0x5a ? byte + 0x20 : byte);
 
+/** A polynomial hash that ignores case. It is cut to 24 bits, so that V8 computes it with small integers. */
 function hashOfName(bytes: Buffer, start: number, length: number): number {
   let hash = 0;
   for (let i = 0; i < length; i++) hash = (31 * hash + toLowerCase(bytes[start + i] as number)) & 0xff_ffff;
@@ -178,11 +182,11 @@ function admitKnownCommand(session: Session, command: RedisCommand, queue: Reque
 }
 
 function unknownCommandMessage(args: Args, hasSubcommands: boolean): string {
-  const quoted = (arg: Buffer): string => `'${toByteString(arg.subarray(0, 128))}'`;
+  const quoted = (arg: Buffer): string => `'${toByteString(arg.subarray(0, QUOTED_BYTES_MAX))}'`;
   if (hasSubcommands)
     return args.length === 1
       ? wrongArityMessage(lowerCaseArg(args[0]))
       : `ERR unknown subcommand ${quoted(argAt(args, 1))}. See docs/reference/redis-commands.md.`;
-  const quotedArgs = args.slice(1, 8).map((arg) => `${quoted(arg)} `);
+  const quotedArgs = args.slice(1, QUOTED_WORDS_MAX).map((arg) => `${quoted(arg)} `);
   return `ERR unknown command ${quoted(argAt(args, 0))}, with args beginning with: ${quotedArgs.join('')}`;
 }

@@ -14,7 +14,7 @@ import { array, bulk, integer, nil, push, type Reply, throwRedisError, toByteStr
 import type { TimeSlicer } from './time-slicer.js';
 import type { SubscriptionKind } from './user-subscriptions.js';
 
-/** Captures the database and the key. */
+/** Captures the database, which is below `DATABASE_COUNT`, and the key. */
 const KEYSPACE_CHANNEL = /^__keyspace@(\d|1[0-5])__:(.*)$/s;
 /** The longest channel that can receive a message: the keyspace channel of a key of maximum size. */
 const CHANNEL_BYTES_MAX = '__keyspace@0__:'.length + LIMITS.keyBytesMax;
@@ -23,7 +23,7 @@ const NAMES_MAX = 32_768;
 
 function namesOf(args: readonly Buffer[]): string[] {
   if (args.length - 1 > NAMES_MAX)
-    throwRedisError(`ERR a command can name at most ${NAMES_MAX} channels or patterns; send several`);
+    throwRedisError(`ERR a command can name at most ${NAMES_MAX} channels or patterns; send several commands`);
   return args.slice(1).map(toByteString);
 }
 

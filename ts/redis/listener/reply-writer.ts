@@ -6,21 +6,30 @@ import type { Reply } from './replies.js';
 import type { SharedMessage } from './shared-message.js';
 
 const PIECE_BYTES = 256 * KiB;
-/** TLS makes a copy of each piece, which must not multiply a shared message by its subscribers. */
+const TLS_RECORD_BYTES = 16 * KiB;
+/** The memory that the copies of a shared message should take, over all its subscribers. */
+const TLS_COPIES_BYTES = 4 * MiB;
+
+/** TLS copies each piece for each socket, so a message with many subscribers is written in smaller pieces. */
 function tlsPieceBytes({ receiverCount }: SharedMessage): number {
-  return Math.max(16 * KiB, Math.min(PIECE_BYTES, Math.floor((4 * MiB) / receiverCount)));
+  return Math.max(TLS_RECORD_BYTES, Math.min(PIECE_BYTES, Math.floor(TLS_COPIES_BYTES / receiverCount)));
 }
 
 export type SocketOutput = Reply | SharedMessage;
 
-/** @param released - An output stays in memory until its last piece is written. It is empty for the other pieces. */
+/**
+ * Called after each piece is written.
+ *
+ * @param released - The whole output if this was its last piece, because its memory is freed only then. Otherwise an
+ *   empty reply.
+ */
 type OnWritten = (writtenBytes: number, released: SocketOutput) => void;
 
 export class ReplyWriter {
   readonly #socket: Socket;
   readonly #onWritten: OnWritten;
   readonly #outputs: SocketOutput[] = [];
-  /** The part of the first output that the socket already has. */
+  /** The number of bytes of the first output that were passed to the socket. */
   #offset = 0;
   #queuedBytes = 0;
 

@@ -22,7 +22,17 @@ import {
 } from './request-reader.js';
 
 /** The columns of a row. See `RawRequest`. */
-const [START, END, WORD_COUNT, WORD_BYTES, KEY_OFFSET, KEY_LENGTH, ROW_LENGTH] = [0, 1, 2, 3, 4, 5, 6];
+const START = 0;
+const END = 1;
+const WORD_COUNT = 2;
+const WORD_BYTES = 3;
+const KEY_OFFSET = 4;
+const KEY_LENGTH = 5;
+const ROW_LENGTH = 6;
+
+/** In the log, a command is a *list* (ts/proto/byte-lists.ts). The list and each of its words have a u32 length. */
+const LENGTH_BYTES = 4;
+const CRLF_BYTES = 2;
 const EMPTY = Buffer.alloc(0);
 /** The name of MSET as an item of a list: its u32 length, and its bytes. */
 const MSET_ITEM = Buffer.from('\x04\0\0\0mset');
@@ -205,17 +215,17 @@ export class RequestQueue {
   /** Encodes requests that are all `SET key value` as one MSET. Like `convertToLists`, it works in place. */
   writeAsMset(out: Buffer, start: number): number {
     this.#copyTo(out, start);
-    out.set(MSET_ITEM, start + 4);
+    out.set(MSET_ITEM, start + LENGTH_BYTES);
     const rows = this.#rows;
-    let offset = start + 4 + MSET_ITEM.length;
+    let offset = start + LENGTH_BYTES + MSET_ITEM.length;
     for (let i = 0, row = this.#first * ROW_LENGTH, next = start; i < this.length; i++, row += ROW_LENGTH) {
       const keyLength = rows[row + KEY_LENGTH] as number;
       const valueLength = (rows[row + WORD_BYTES] as number) - 'set'.length - keyLength;
       offset = moveItem(out, offset, next + (rows[row + KEY_OFFSET] as number), keyLength);
       next += (rows[row + END] as number) - (rows[row + START] as number);
-      offset = moveItem(out, offset, next - 2 - valueLength, valueLength);
+      offset = moveItem(out, offset, next - CRLF_BYTES - valueLength, valueLength);
     }
-    putU32(out, start, offset - start - 4);
+    putU32(out, start, offset - start - LENGTH_BYTES);
     return offset;
   }
 
@@ -252,14 +262,14 @@ function convertToLists(bytes: Buffer, start: number, end: number): number {
     const listStart = offset;
     const wordCount = lengthAt(bytes, line);
     line = afterLine(bytes, line);
-    offset += 4;
+    offset += LENGTH_BYTES;
     for (let i = 0; i < wordCount; i++) {
       const length = lengthAt(bytes, line);
       const word = afterLine(bytes, line);
       offset = moveItem(bytes, offset, word, length);
-      line = word + length + 2;
+      line = word + length + CRLF_BYTES;
     }
-    putU32(bytes, listStart, offset - listStart - 4);
+    putU32(bytes, listStart, offset - listStart - LENGTH_BYTES);
   }
   return offset;
 }
@@ -267,6 +277,6 @@ function convertToLists(bytes: Buffer, start: number, end: number): number {
 /** Writes the word at `from` as the item of a list at the lower `offset`, and returns the offset after it. */
 function moveItem(bytes: Buffer, offset: number, from: number, length: number): number {
   putU32(bytes, offset, length);
-  bytes.copyWithin(offset + 4, from, from + length);
-  return offset + 4 + length;
+  bytes.copyWithin(offset + LENGTH_BYTES, from, from + length);
+  return offset + LENGTH_BYTES + length;
 }

@@ -45,9 +45,16 @@ const LINE_BYTES_MAX = 64 * KiB;
 const PRE_AUTH_REQUEST_BYTES_MAX = 4 * KiB;
 /** No memory is reserved for an incomplete request until more than this has arrived. */
 const SMALL_REQUEST_BYTES = 16 * KiB;
+/** Freeing up to this many consumed bytes is not worth a copy of the rest of the buffer. */
+const COMPACT_AFTER_BYTES = 64 * KiB;
 /** Limits the digits of a length, which leading zeros could otherwise extend forever. */
 const DIGITS_MAX = 12;
-const [STAR, DOLLAR, MINUS, ZERO, CR, LF] = [42, 36, 45, 48, 13, 10];
+const STAR = '*'.charCodeAt(0);
+const DOLLAR = '$'.charCodeAt(0);
+const MINUS = '-'.charCodeAt(0);
+const ZERO = '0'.charCodeAt(0);
+const CR = '\r'.charCodeAt(0);
+const LF = '\n'.charCodeAt(0);
 /** The memory of a Buffer object. */
 const WORD_OVERHEAD_BYTES = 128;
 const EMPTY = Buffer.alloc(0);
@@ -101,9 +108,9 @@ export class RequestReader {
 
   /** Releases a buffer that is consumed, or copies the rest out of a large one. Invalidates the result of `next`. */
   compact(): void {
-    const isMostlyConsumed = this.#requestStart > LINE_BYTES_MAX && 2 * this.#requestStart >= this.#buffer.length;
+    const isMostlyConsumed = this.#requestStart > COMPACT_AFTER_BYTES && 2 * this.#requestStart >= this.#buffer.length;
     if (!isMostlyConsumed && this.#requestStart !== this.#buffer.length) return;
-    this.append(EMPTY);
+    this.append(EMPTY); // drops the consumed bytes
     if (this.#buffer === EMPTY) return;
     this.#buffer = Buffer.from(this.#buffer);
     this.#request.bytes = this.#buffer;
