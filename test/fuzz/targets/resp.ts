@@ -1,7 +1,7 @@
 // Fuzz targets for the Redis protocol (RESP). The fuzzer mutates each decoder's `samples`. `decode` rejects an input by
 // returning undefined or by throwing an expected error. The semantics of Redis commands are fuzzed in Rust.
 import assert from 'node:assert/strict';
-import { decodeReply } from '../../../ts/redis/client/commands.js';
+import { decodeReply } from '../../../ts/redis/client/encoding.js';
 import { parseDatabase } from '../../../ts/redis/listener/databases.js';
 import { literalPrefix, matchesGlob, validatePattern } from '../../../ts/redis/listener/glob.js';
 import { array, bulk, errorReply, parseInteger, RedisError } from '../../../ts/redis/listener/replies.js';

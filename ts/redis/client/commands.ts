@@ -1,7 +1,7 @@
-// The `redis` method of a client: turns words into a request, and its RESP2 reply into a value or an error.
+// Runs Redis commands for a client of the store, as its user. `run` implements the `redis` method, and imports and
+// restores write collections with `update`.
 
-import { isUtf8 } from 'node:buffer';
-import { assertBytes, copyBytes, fromLatin1, toLatin1 } from '../../base/bytes.js';
+import { fromLatin1, toLatin1 } from '../../base/bytes.js';
 import { EraftError, type Outcome } from '../../base/errors.js';
 import { formatKey } from '../../base/format-key.js';
 import type { Users } from '../../client/admin/users.js';
@@ -18,6 +18,7 @@ import {
 import type { CallbackContext } from '../../client/transaction/callback-context.js';
 import { type AclScope, aclScopeOf } from '../../proto/users.js';
 import { acceptsWordCount, redisCommandSpec } from '../proto/commands.js';
+import { decodeReply, encodeWord } from './encoding.js';
 import type { CommandWords, RedisRequest } from './request.js';
 import type { RedisRequests } from './requests.js';
 import { errorOfReply, RedisError, type RedisResult } from './result.js';
@@ -38,7 +39,7 @@ export class RedisCommands {
   readonly #sequence: RequestSequence;
   readonly #users: Users;
   readonly #context: CallbackContext;
-  /** The user's ACL scope. A node accepts the requests of a restricted user only if they carry it. */
+  /** The user's ACL scope. A node accepts only those requests of a restricted user that carry the scope. */
   #aclScope: Promise<AclScope | undefined> | undefined;
 
   constructor(requests: RedisRequests, users: Users, context: CallbackContext) {
@@ -65,9 +66,11 @@ export class RedisCommands {
   }
 
   /**
-   * Executes commands on one key as MULTI does, unless the key has changed since `stamp` was returned.
+   * Executes commands on one key atomically, as WATCH and MULTI do. A key's *stamp* identifies its version, and starts
+   * with its revision as a u64.
    *
-   * @returns The key's new WATCH stamp, which starts with its revision as a u64. Undefined if the key had changed.
+   * @param stamp - The result of an earlier call. Nothing is executed if the key has changed since.
+   * @returns The key's new stamp, or undefined if the key had changed.
    */
   async update(key: Buffer, commands: readonly (readonly RedisWord[])[], stamp?: Buffer): Promise<Buffer | undefined> {
     const request: RedisRequest = {
@@ -121,13 +124,6 @@ export class RedisCommands {
   }
 }
 
-/** Copies the word, because a request is encoded again for each attempt. */
-export function encodeWord(word: unknown): Buffer {
-  if (typeof word === 'number' || typeof word === 'bigint') return Buffer.from(String(word).replace('Infinity', 'inf'));
-  assertBytes(word, 'each word of a Redis command that is not a number');
-  return Buffer.from(word);
-}
-
 /** Checks the command's name and arity, and finds its keys. */
 function parseCommand(args: CommandWords): { args: CommandWords; keys: CommandWords } {
   const name = args[0]?.toString('utf8', 0, QUOTED_NAME_BYTES_MAX).toLowerCase() ?? '';
@@ -150,32 +146,4 @@ function toEraftError({ code, message }: RedisError, outcome: Outcome): EraftErr
   if (code === 'OOM') return new EraftError('ERAFT_DISK_FULL', message);
   if (code === 'NOPERM') return new EraftError('ERAFT_FORBIDDEN', message);
   return new EraftError(code === 'TRYAGAIN' ? 'ERAFT_OVERLOADED' : 'ERAFT_REDIS', message, { outcome });
-}
-
-/** Decodes one RESP2 reply. An error is returned, not thrown. Without `asBytes`, valid UTF-8 becomes a string. */
-export function decodeReply(reply: Buffer, asBytes: boolean): RedisReply {
-  let offset = 0;
-  const next = (): RedisReply => {
-    const lineEnd = reply.indexOf('\r', offset);
-    if (lineEnd < 0) throw malformedReply();
-    const type = String.fromCharCode(reply[offset] ?? 0);
-    const line = reply.toString('utf8', offset + 1, lineEnd);
-    offset = lineEnd + 2;
-    if (type === '+') return line;
-    if (type === '-') return new RedisError(line);
-    if (!/^-?\d{1,19}$/.test(line)) throw malformedReply();
-    const number = Number(line);
-    if (type === ':') return Number.isSafeInteger(number) ? number : BigInt(line);
-    if (number < 0) return null;
-    if (number > reply.length - offset) throw malformedReply();
-    if (type === '*') return Array.from({ length: number }, next);
-    const bytes = reply.subarray(offset, offset + number);
-    offset += number + 2;
-    return asBytes || !isUtf8(bytes) ? copyBytes(bytes) : bytes.toString();
-  };
-  return next();
-}
-
-function malformedReply(): EraftError {
-  return new EraftError('ERAFT_OUTCOME_UNKNOWN', 'the command was executed, but its reply is malformed');
 }

@@ -6,8 +6,8 @@ import type { CollectionType, KeyValue, ReadOptions } from '../../client/key-val
 import { QUERY } from '../../client/reads/scan-options.js';
 import { encodeLists } from '../../proto/byte-lists.js';
 import { decodeQueryResult } from '../../proto/scan-frames.js';
-import { decodeReply, encodeWord } from './commands.js';
 import type { CollectionSource, Element } from './elements.js';
+import { decodeReply, encodeWord } from './encoding.js';
 
 /** This many elements fit into one reply, even if their groups and consumers have the longest names. */
 const STATE_PAGE_ELEMENTS = 256;
