@@ -17,7 +17,7 @@ const ENTRY_HEADER_BYTES = 7;
 
 interface DiscoveredKey {
   readonly key: Buffer;
-  /** False if every execution could use the key, because it was in the executing shard. */
+  /** True once an execution has lacked the key or its pages, because the key was locked or in another shard. */
   wasMissing: boolean;
   /** Tells the key's shard which pages to send. Only the state machine interprets it. */
   pageHint: Buffer | undefined;

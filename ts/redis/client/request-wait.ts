@@ -9,6 +9,7 @@ import type { WriteCall } from '../../client/writes/call.js';
 import type { RequestObserver } from './request.js';
 
 export interface RequestWaitOptions {
+  /** The request's sequence. */
   readonly queue: CallLocation;
   /** The caller's own timeout. Without it, the default timeout applies, and restarts when `queue` advances. */
   readonly timeoutMs: number | undefined;
@@ -56,7 +57,7 @@ export class RequestWait implements RequestObserver {
     write.queueTimeoutMs = this.#queueTimeoutMs;
   }
 
-  /** Ends the current wait, if any. The next wait or write continues with its deadline. */
+  /** Ends the current wait, if any. The next wait or write inherits the deadline. */
   end(): void {
     if (this.#call === undefined) return;
     this.#call.extendDeadline();

@@ -30,10 +30,10 @@ export type CommandWords = readonly Buffer[];
 export interface Execution<Result> {
   /** The Raft group that executes it. */
   readonly group: number;
-  /** Only those of the kind `singleShard` share a log entry, and so a cost budget. A `read` has no entry. */
+  /** Only `singleShard` executions share a log entry, and so a cost budget. A `read` has no entry. */
   readonly kind: 'singleShard' | 'crossShard' | 'read';
   readonly bytes: number;
-  /** The time after which it must not be submitted. */
+  /** The time after which `submit` must not be called. */
   readonly deadline: number;
   submit(): Promise<Result>;
 }
@@ -46,7 +46,10 @@ export interface RequestObserver {
   onWait?(): void;
 }
 
-/** Commands whose only key is their first argument. They may write, and run no script. */
+/**
+ * Commands that are encoded directly from a connection's received bytes (`WriteRun`). The only key of each is its first
+ * argument. They may write, but run no script.
+ */
 export interface PlainCommands extends ListSource {
   /** Returns all keys of the request. */
   keys(): CommandWords;
@@ -58,7 +61,7 @@ export interface RedisRequest extends RequestContent, RequestScheduling {}
 /** The part of a request that is encoded into the log. */
 interface RequestContent {
   readonly commands: readonly CommandWords[];
-  /** Further commands, which follow `commands`. With them, `keys` needs to have only one of the keys. */
+  /** Further commands, which follow `commands`. If they are present, `keys` may hold just one key of the request. */
   readonly plainCommands?: PlainCommands | undefined;
   /** The keys that determine the shards. Without keys, the request runs in the shard with the lowest key range. */
   readonly keys: CommandWords;
@@ -85,6 +88,7 @@ interface RequestScheduling {
    * `isExpensive`, was postponed or has waited in its sequence.
    */
   readonly schedule?: ((execution: Execution<RedisResult>) => Promise<RedisResult>) | undefined;
+  /** True if even the first execution must go through `schedule`. */
   readonly isExpensive?: boolean;
   /** Keeps the request in order with others, even if it is postponed. */
   readonly sequence?: RequestSequence;
@@ -177,7 +181,8 @@ function keysToDeclare(keys: CommandWords, subcommandCount: number, valueBytes: 
     return [first];
   const unique = declarableKeys(keys) ?? outermostKeys(keys.filter(isValidKey));
   const bytes = unique.reduce((sum, key) => sum + COMMAND_HEADER_BYTES + key.length, valueBytes);
-  const fits = subcommandCount + unique.length <= DECLARED_KEYS_MAX && bytes <= LIMITS.redisBatchBytesMax - BATCH_MARGIN_BYTES;
+  const fits =
+    subcommandCount + unique.length <= DECLARED_KEYS_MAX && bytes <= LIMITS.redisBatchBytesMax - BATCH_MARGIN_BYTES;
   return fits ? unique : unique.filter((_, i) => i === 0 || i === unique.length - 1);
 }
 

@@ -19,6 +19,7 @@ import { Withdrawal } from './withdrawal.js';
 
 /** After this many executions, `#retryAlone` takes over. A request whose keys are stable rarely needs as many. */
 const RETRY_ALONE_AFTER_EXECUTIONS = 6;
+/** The size of the reused buffer into which plain commands are encoded. A larger request gets its own buffer. */
 const SCRATCH_BYTES = 32 * KiB;
 
 function scriptIdOf({ commands }: RedisRequest): string {
@@ -82,7 +83,8 @@ export class RedisRequests {
 
   readonly #onDiscovery: OnDiscovery = (submission, discovery) => {
     if (discovery.executions === 1) this.#validateKeyCount(submission.request);
-    // Plain commands run no script. They may have omitted their keys on purpose (sequence.ts).
+    // Plain commands do not count: they run no script, and lack keys only because they omit them on purpose
+    // (sequence.ts).
     this.hasSeenUndeclaredKeys ||= submission.request.plainCommands === undefined;
     const hasQueue = this.#retriesByScript.size > 0 && this.#retriesByScript.has(scriptIdOf(submission.request));
     return hasQueue || discovery.executions >= RETRY_ALONE_AFTER_EXECUTIONS
@@ -92,7 +94,7 @@ export class RedisRequests {
 
   /**
    * Runs the further retries of one script one at a time. If the script derives keys in several shards from a counter,
-   * concurrent runs would keep changing the keys that it needs.
+   * concurrent executions would keep changing the keys that it needs.
    */
   async #retryAlone({ request, timeMs }: Submission, discovery: Discovery): Promise<RedisResult> {
     const deadline = this.#path.clock.now() + (request.timeoutMs ?? this.#path.timeoutMs);

@@ -36,6 +36,7 @@ export class RedisResult {
     return this.#outcome.cost;
   }
 
+  /** True if the request has run FLUSHDB or FLUSHALL. */
   get hasFlushed(): boolean {
     return this.#outcome.type === 'redisReplies' && this.#outcome.hasFlushed;
   }

@@ -1,5 +1,6 @@
-// Keeps the Redis requests of one connection in order although shards may postpone them. Each run has a random id. Once
-// all requests of a halted run have returned, the postponed ones are submitted again in a new run.
+// Keeps the Redis requests of one connection in order although shards may postpone them. The requests are submitted in
+// *runs*, each under a random id, and a postponed request *halts* its run. Once all requests of a halted run have
+// returned, the postponed ones are submitted again in a new run.
 //
 // SAFETY: no request overtakes a postponed one in its shard.
 // Claim:   once a shard has postponed a request, it executes no later request of the same run.
@@ -18,9 +19,9 @@
 //
 // SAFETY: while the client knows only one shard, a request with plain commands declares only one of its keys.
 // Claim:   the writes of a sequence to each key still take effect in order.
-// Why:     the router needs a write's keys only to order it across pipelines, and one shard has one. If that shard has
-//          split, it rejects the request, or reports the missing keys and halts the run. Once the client knows of the
-//          split, `mustHalt` holds, so no request is routed until all earlier ones have returned.
+// Why:     the router needs a write's keys only to order it across pipelines, and a single shard has a single pipeline.
+//          If that shard has split, it rejects the request, or reports the missing keys and halts the run. Once the
+//          client knows of the split, `mustHalt` holds, so no request is routed until all earlier ones have returned.
 // Limit:   a request that has timed out may still be applied later. Its connection closes without a further reply.
 // Tested:  test/unit/redis/runs.test.ts
 
@@ -91,9 +92,9 @@ export class RequestSequence implements CallLocation {
     return this.#inFlight === 0 && !this.#hasWaiting;
   }
 
-  /** True if no further request in flight may be sent, because they could take different routes. */
+  /** True if the run must halt, because after a split its unsent requests could overtake those that were sent. */
   get mustHalt(): boolean {
-    // Only a request that returns ends a halt.
+    // A halt ends when the last request in flight returns, so without one it would never end.
     if (this.#inFlight === 0) return false;
     if (this.#run?.omitsKeys && this.#core.shardMap.onlyShard === undefined) return true;
     return this.#inFlight > 1 && this.#runsOneAtATime();
@@ -171,7 +172,7 @@ export class RequestSequence implements CallLocation {
       invariant(this.#run?.isHalted !== true, 'no request starts in a halted run');
       invariant(this.#lastStartedOrder < request.order, 'the requests of a run start in order');
     } catch (error) {
-      // The request is not a pending call yet, and this may run in a microtask.
+      // An exception would go uncaught in a microtask, and nothing else would settle the request.
       request.reject(this.#core.lifecycle.toCallError(error, 'not-applied'));
       return;
     }

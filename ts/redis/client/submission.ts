@@ -17,7 +17,10 @@ import type { RequestSequence, Run, SequencedRequest } from './sequence.js';
 export interface WritePath extends ClientDeps {
   readonly writes: WriteRouter;
   readonly digests: ScriptDigests;
-  /** Returns the buffer for a request that is submitted at once. The router copies what it accepts. */
+  /**
+   * Returns a buffer that all requests share. Only a request that is submitted at once may be encoded into it, because
+   * the router then copies the bytes before the next request overwrites them.
+   */
   readonly scratch: () => Buffer;
 }
 

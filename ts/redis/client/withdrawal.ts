@@ -31,7 +31,8 @@ export class Withdrawal implements RequestObserver {
     const write = this.#write;
     if (write === undefined || write.isSettled) return;
     const { location } = write;
-    // Cancel a write that no leader can have. Otherwise ask the node to reject it, and then check again.
+    // Cancel the write if no leader can have received it. Otherwise ask the node that holds the write to reject it, and
+    // then check again.
     if (location?.mayStillApply !== true || location.certainlyNotProposed) this.#pending.cancel(write, withdrawnError);
     else location.recall?.(this.tryWithdraw);
   };
