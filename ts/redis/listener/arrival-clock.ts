@@ -1,7 +1,11 @@
-// The clock of a node's listeners. Clients use the replies of TIME as unique names, so no two of its readings are equal.
+// The clock with which a node's listener threads answer TIME and give scripts their arrival times. Clients use the
+// replies of TIME as unique names, so each reading is greater than the last, even if it runs ahead of the wall clock.
 import type { SharedNumber } from '../../base/shared-numbers.js';
 
-/** Leaves room for the offset that a shard adds (native/core/src/store/redis/script_clock.rs). */
+/**
+ * The usual minimum distance between readings. A shard adds less than this to an arrival time, to keep the times of
+ * different shards apart. native/core/src/store/redis/script_clock.rs has the same number.
+ */
 const STEP_US = 16;
 /** A clock that is this far ahead advances by single microseconds, so that it cannot outrun real time. */
 const STEPPED_LEAD_US_MAX = 2_000;

@@ -20,27 +20,29 @@ import { isValidKey } from '../client/request.js';
 import type { Withdrawal } from '../client/withdrawal.js';
 import { storedKey, storedKeys } from '../proto/databases.js';
 import type { RedisContext } from './context.js';
-import { errorOfReply, nilArray, type Reply, throwRedisError, toByteString } from './replies.js';
+import { errorOfReply, nil, nilArray, type Reply, throwRedisError, toByteString } from './replies.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
 import type { Waiter, WaitQueues } from './wait-queues.js';
 
 const KEYS_MAX = 1_024;
 /**
- * All users share the node's watches on changes, which are unrelated to WATCH. Beyond this many, a restricted user's
- * command can wait only for a single key.
+ * Waiting for a key takes one of the node's watches on changes, which all users share and which are unrelated to WATCH.
+ * A restricted user who has this many watches can wait for only one key per command.
  */
 const USER_WATCHES_MAX = 4_096;
 /** The estimated memory of the watch on one key, without the copies of the key. */
 const WATCH_BYTES = 4 * KiB;
 /** The estimated number of copies of a key that waiting for it keeps in memory. */
 const KEY_COPIES = 8;
-/**
- * The time between tries to withdraw an attempt. If its shards have leaders, a command is also not withdrawn for this
- * long after its start, because a client that has only closed its sending side still expects an element that is there.
- */
+/** The time between tries to withdraw an attempt. */
 const WITHDRAWAL_INTERVAL_MS = 100;
-const NULL_REPLIES = ['*-1\r\n', '$-1\r\n', '_\r\n'];
+/**
+ * While its shards have leaders, a command is not withdrawn for this long after its start. A client that has only
+ * closed its sending side still expects an element that is already there.
+ */
+const WITHDRAWAL_GRACE_MS = 100;
+const NULL_REPLIES = [false, true].flatMap((resp3) => [nil(resp3), nilArray(resp3)]);
 const TYPE = fromLatin1('type');
 
 /** What a blocking command waits for. */
@@ -59,6 +61,7 @@ export interface Wait {
   argsFor(keys: Args): Args;
 }
 
+/** Why a wait ends without an element. CLIENT UNBLOCK causes `timeout` or `error`, as its argument says. */
 type Interruption = 'timeout' | 'error' | 'disconnect';
 type Attempt = (args: Args) => Promise<Reply>;
 
@@ -122,7 +125,7 @@ export class BlockedClient implements Waiter {
     const endBlocking = this.#session.connection.beginBlocking(() => {
       this.interrupt('disconnect');
       if (this.#withdrawalTimer === undefined)
-        this.#withdrawAfter(this.#lacksLeader ? 0 : startedAt + WITHDRAWAL_INTERVAL_MS - this.#clock.now());
+        this.#withdrawAfter(this.#lacksLeader ? 0 : startedAt + WITHDRAWAL_GRACE_MS - this.#clock.now());
     });
     for (const key of this.#keys.keys()) this.#queues.join(key, this);
     try {
@@ -189,7 +192,10 @@ export class BlockedClient implements Waiter {
     }
   }
 
-  /** Waits for the attempt in flight, which could otherwise pop an element that is pushed after CLIENT UNBLOCK. */
+  /**
+   * Implements `Session.unblock`. Waits for the attempt in flight, which could otherwise pop an element that is pushed
+   * after CLIENT UNBLOCK.
+   */
   async #unblock(reason: Interruption, reply: Promise<Reply | undefined>): Promise<boolean> {
     const isFirst = this.#interruption === undefined;
     this.interrupt(reason);
@@ -220,6 +226,7 @@ export class BlockedClient implements Waiter {
         endAttempt(reply?.length);
       }
       if (reply !== undefined) return reply;
+      // A client that has stopped waiting may have left elements behind, so `run` passes its signals on.
       if (this.#mayRetry) this.#attempted.clear();
     }
     return undefined;

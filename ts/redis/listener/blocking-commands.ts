@@ -15,13 +15,16 @@ import type { Session } from './session.js';
 import { WaitQueues } from './wait-queues.js';
 
 const XLASTID = fromLatin1('xlastid');
-/** The readers of a group with a longer name do not share a queue, so a change signals all of them. */
+/**
+ * The readers of a consumer group share a wait queue, so that a new entry wakes only one of them. If the group's name
+ * is longer than this, each reader has its own queue instead.
+ */
 const GROUP_NAME_BYTES_MAX = 1_024;
 
 /** Returns undefined if the command does not block with these arguments. */
 type WaitOf = (args: Args, session: Session) => Wait | undefined;
 
-/** The state machine validates the argument. Zero waits indefinitely. */
+/** Returns undefined for zero, which waits indefinitely. The state machine rejects an invalid timeout. */
 function timeoutMsOf(arg: Buffer | undefined, unitMs: number): number | undefined {
   return unitMs * Number(toByteString(arg)) || undefined;
 }
@@ -40,7 +43,8 @@ function pop(type: Wait['type']): WaitOf {
 function multiPop(type: Wait['type']): WaitOf {
   return (args) => {
     const allKeys = REDIS_COMMANDS.blmpop.keys(args);
-    const [head, options] = [args.slice(0, 2), args.slice(3 + allKeys.length)];
+    const head = args.slice(0, 2);
+    const options = args.slice(3 + allKeys.length);
     return popWait(type, allKeys, args[1], (keys) => [...head, fromLatin1(String(keys.length)), ...keys, ...options]);
   };
 }

@@ -19,9 +19,12 @@ import { throwRedisError } from './replies.js';
 import { sum } from './siblings.js';
 import { type Subscriber, type SubscriptionKind, UserSubscriptions } from './user-subscriptions.js';
 
-/** Limited, because a message may be matched against all patterns. */
+/** The most distinct patterns on one thread. Each message may have to be matched against all of them. */
 const PATTERNS_MAX = 4_096;
-/** Limits what one restricted user's patterns add to the PUBLISH of another, which counts its receivers. */
+/**
+ * The limit on the total `wildcardBytes` of a restricted user's patterns. It bounds the time that they add to another
+ * user's PUBLISH, which matches them to count its receivers.
+ */
 const WILDCARD_BYTES_MAX = 16 * KiB;
 /** The estimated memory overhead of one subscription. */
 const SUBSCRIPTION_BYTES = 512;
@@ -37,9 +40,10 @@ export function mayMatchKeyspaceEvents(kind: SubscriptionKind, name: string): bo
   return name.startsWith(EVENT_PREFIX) || (kind === 'pattern' && EVENT_PREFIX.startsWith(literalPrefix(name)));
 }
 
-/** The subscriptions that match a message, and the work for those of the publisher's own user. */
 interface Receivers {
+  /** The number of subscriptions that match a message. */
   count: number;
+  /** The work of matching and delivery, only for the subscriptions of the publisher's own user. */
   work: number;
 }
 
@@ -52,6 +56,7 @@ export class Broker {
   readonly #keyChangeFeed: RedisChangeFeed;
   /** The number of subscribers of each name. */
   readonly #counts = { channel: new KeyedMap<string, number>(), pattern: new KeyedMap<string, number>() };
+  /** The administrators share the key undefined. */
   readonly #byUser = new Map<FairShare | undefined, UserSubscriptions>();
   readonly #namesOnThreads: (kind: SubscriptionKind) => Promise<string[][]>;
   readonly #receiversOnThreads: (channel: string, publisher: string | undefined) => Promise<Receivers[]>;
@@ -98,8 +103,8 @@ export class Broker {
   async countReceivers(channel: string, publisher: Caller | undefined): Promise<number> {
     const { counts, stats } = this.#context;
     const user = publisher?.fairShare && publisher.name;
-    const hasAllSubscriptions = counts.redisSubscriptions.value === stats.subscriptions;
-    const byThread = hasAllSubscriptions
+    const areAllOnThisThread = counts.redisSubscriptions.value === stats.subscriptions;
+    const byThread = areAllOnThisThread
       ? [await this.#findReceivers(channel, user)]
       : await this.#receiversOnThreads(channel, user);
     publisher?.chargeWork(sum(byThread.map(({ work }) => work)));
@@ -130,7 +135,8 @@ export class Broker {
 
   /**
    * Subscribes the session to `names`, once `previousCommands` (the session's earlier, pipelined commands) has
-   * resolved. Sends an empty request through the Raft log to learn the current revision (see `Subscribers`).
+   * resolved. Sends an empty request through the Raft log to learn the current revision (see `Subscribers` in
+   * user-subscriptions.ts).
    *
    * @returns The session's subscription count after each name.
    */
@@ -263,7 +269,8 @@ export class Broker {
   async #onMessage(change: RawChange): Promise<void> {
     const value = Buffer.from(change.value.buffer, change.value.byteOffset, change.value.length);
     const channelEnd = 4 + value.readUInt32LE();
-    const [channel, message] = [value.toString('latin1', 4, channelEnd), value.toString('latin1', channelEnd)];
+    const channel = value.toString('latin1', 4, channelEnd);
+    const message = value.toString('latin1', channelEnd);
     if (channel === NUMSUB_CHANNEL)
       await this.#context.timeSlicer.waitForTime().then(() => this.numsub.onMessage(message));
     else await this.deliver(channel, message, () => true, this.#comparableRevision(change));

@@ -20,7 +20,7 @@ export interface ChangeFeedConsumer {
    * ts/proto/change-frames.ts.
    */
   readonly kinds: number;
-  /** Counts the calls of `retain` that have not been released. */
+  /** Counts the unreleased calls of `retain` over all listener threads, for the node's status. */
   readonly retainCount?: SharedNumber;
   /** The next change is not delivered until the returned promise resolves. */
   onChange(change: RawChange): Promise<void>;

@@ -6,8 +6,8 @@
 // for.
 //
 // SAFETY: connections that wait for memory cannot deadlock, even if they hold all of it.
-// Why:     while any connection waits, one is overdrawn. That one waits for no memory, and hands the overdraft on once
-//          its excess fits again. It is disconnected if that takes too long.
+// Why:     while any connection waits, some connection is overdrawn. The overdrawn connection waits for no memory, and
+//          hands the overdraft on once its excess fits again. It is disconnected if that takes too long.
 // Tested:  test/unit/redis/client-memory.test.ts, test/integration/redis/overload.test.ts
 import type { Clock } from '../../base/clock.js';
 import { KiB, MiB } from '../../base/limits.js';
@@ -15,7 +15,7 @@ import { type Holder, type Holding, Pool } from '../../base/pool.js';
 import { UserQueues } from '../../base/user-queues.js';
 
 export const REPLY_BYTES_MAX = 64 * MiB;
-/** The size of one read from a socket. */
+/** What a connection may use without asking: the size of one read from a socket. */
 export const ALLOWANCE_BYTES = 64 * KiB;
 /** Reservations leave the rest of the pool to the replies of writes, whose size is not known in advance. */
 const RESERVABLE_FRACTION = 0.75;
@@ -25,11 +25,12 @@ const HEAVY_USER_FRACTION = 1 / 16;
 const WAIT_MS_MAX = 60_000;
 /** How long others may wait for the overdrawn connection, even if its client keeps up the minimum rate. */
 const OVERDRAFT_MS_MAX = 30_000;
-/**
- * The minimum rate. Each byte that a client transfers earns it time, up to a maximum. That is large, because the kernel
- * reports a reader's progress in steps of more than a megabyte.
- */
+/** The minimum rate at which a client with an excess must send or read while others wait for memory. */
 const BYTES_PER_MS_MIN = (256 * KiB) / 1_000;
+/**
+ * A client's *credit* is the time for which it may stall. Each byte that it transfers earns credit at the minimum rate.
+ * The maximum is large, because the kernel reports a reader's progress in steps of more than a megabyte.
+ */
 const CREDIT_MS = { initial: 3_000, max: 8_000 };
 /** Checks are counted instead of time, so that a pause of this process does not count. */
 const CHECK_INTERVAL_MS = 500;
@@ -46,7 +47,7 @@ interface Waiter {
   readonly account: MemoryAccount;
   readonly user: object | undefined;
   readonly bytes: number;
-  /** Must continue asynchronously. */
+  /** Must not call `ClientMemory` synchronously, because it runs while the waiters are being served. */
   readonly onSettled: (isGranted: boolean) => void;
   waitedMs: number;
 }
@@ -72,9 +73,13 @@ export class MemoryAccount {
 }
 
 export class ClientMemory {
-  /** Counts everything. As a last resort, it evicts if what cannot wait exceeds `bytesMax`. */
+  /**
+   * Counts all memory. As a last resort, it evicts connections if memory that was added without asking exceeds
+   * `bytesMax`.
+   */
   readonly pool: Pool;
   readonly bytesMax: number;
+  /** Counts only the excess of the connections, and decides which of them must wait. */
   readonly #reservations: Pool;
   readonly #clock: Clock;
   /** The sum of `MemoryAccount.bytes`. */
@@ -105,12 +110,14 @@ export class ClientMemory {
   isFullFor({ owner }: MemoryAccount): boolean {
     const { capacity } = this.pool;
     return (
-      this.#reservations.used >= capacity && (this.#chargedByUser.get(owner.user()?.fairShare) ?? 0) >= HEAVY_USER_FRACTION * capacity
+      this.#reservations.used >= capacity &&
+      (this.#chargedByUser.get(owner.user()?.fairShare) ?? 0) >= HEAVY_USER_FRACTION * capacity
     );
   }
 
   /**
-   * Counts memory for which others cannot wait: that of subscribers and blocked clients. A negative value releases it.
+   * Counts memory that may be held indefinitely, by a subscriber or a blocked client, so that no other connection may
+   * wait for its release. A negative value releases memory.
    */
   addLongLived({ holding }: MemoryAccount, bytes: number): void {
     if (bytes !== 0) this.pool.resize(holding, holding.amount + bytes);

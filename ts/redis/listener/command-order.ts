@@ -29,7 +29,10 @@ const SENTINEL_QUERIES_MAX = 16;
 const JOINED_UNCHECKED_MAX = 32;
 const SMALL_BYTES_MAX = 4 * KiB;
 
-/** The writes that can add more data to a key than their request contains, apart from those named `…STORE`. */
+/**
+ * The writes that can add more data to a key than their request contains. Those whose names end in `store` can too, and
+ * need not be listed.
+ */
 const GROWING_WRITES = new Set([
   ...['copy', 'eval', 'evalsha', 'exec', 'lmove', 'move', 'rename', 'renamenx', 'rpoplpush', 'sort'],
   ...['bitfield', 'bitop', 'setbit', 'setrange'],
@@ -60,7 +63,7 @@ export class CommandOrder {
   #active: OrderingClass | undefined;
   #inFlightCount = 0;
   #joinedCount = 0;
-  /** Puts bypass the session's sequence. */
+  /** The SET commands in flight that were sent as ordinary puts, which bypass the session's sequence. */
   #putCount = 0;
   /** True if a write in flight, such as RENAME or a script, may make a key much larger than it was. */
   #hasUnboundedWrite = false;
@@ -79,8 +82,8 @@ export class CommandOrder {
   }
 
   /**
-   * Returns undefined if the next command does not use the store, or is only being queued by MULTI. It may try a read
-   * on the local replica, at the user's expense, to learn the size of its reply.
+   * Returns the ordering class of the next command: undefined if it does not use the store, or is only being queued by
+   * MULTI. To learn the size of a read's reply, this may run the read on the local replica, and charge the user for it.
    */
   classOfNext(): OrderingClass | undefined {
     const { transaction, store } = this.#session;
@@ -123,8 +126,9 @@ export class CommandOrder {
   }
 
   /**
-   * Returns whether the next command's class also holds for those of `RequestQueue.countSimilar`. It does not for a
-   * read that joins writes, because each such read is checked by itself.
+   * Returns whether the next command's class also holds for the similar commands behind it
+   * (`RequestQueue.countSimilar`). It does not for a read that joins writes, because the size of each reply must be
+   * checked.
    */
   holdsForSimilar(ordering: OrderingClass | undefined): boolean {
     return ordering === this.#queue.command()?.ordering;
@@ -191,7 +195,7 @@ export class CommandOrder {
     return !this.#isReadWaiting;
   }
 
-  /** A reply through the log cannot be streamed, so a read that may need that must be known to have a small one. */
+  /** Returns whether a read's reply is small enough to go through the log, from which it cannot be streamed. */
   #hasSmallReply({ combinable, hasUndeclaredKeys }: RedisCommand): boolean {
     const isNeverStreamed = combinable !== undefined || hasUndeclaredKeys;
     const hasRoom = this.#joinedCount < JOINED_UNCHECKED_MAX;

@@ -7,14 +7,14 @@ import type { RequestQueue } from './request-queue.js';
 export interface CommandRun {
   /** The unanswered commands. */
   readonly requests: RequestQueue;
-  /** Returns true if the first command of `queue` may be added. It need not be valid. */
+  /** Returns true if the first command of `queue` may be added. The command is not validated yet. */
   accepts(queue: RequestQueue): boolean;
   /**
-   * Prepares that command, once it is valid and authorized. Returns the number of commands that must now be moved from
-   * `queue` to `requests`.
+   * Prepares the first command of `queue`, once it is valid and authorized. Returns the number of commands that must
+   * now be moved from `queue` to `requests`.
    *
-   * @param withSimilar - Allows including those of `RequestQueue.countSimilar`.
-   * @throws RedisError, which concerns only that command.
+   * @param withSimilar - Allows including the similar commands behind the first (`RequestQueue.countSimilar`).
+   * @throws RedisError, which fails only the first command, and not the run.
    */
   prepare(queue: RequestQueue, withSimilar: boolean): number;
   /** Leads to one call of `output.finish` or `output.fail`, unless it throws. */

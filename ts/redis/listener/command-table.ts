@@ -18,6 +18,7 @@ export function permissionsOf(spec: RedisCommandSpec, args: Args, database: numb
   const { right, keys, writtenKeys, isReadOnly } = spec;
   const needs = (access: 'read' | 'write', names: Args = []): Permission[] =>
     storedKeys(database, names).map((key) => keyPermission(access, key));
+  // A command with `writtenKeys`, such as SUNIONSTORE, only reads its other keys.
   const permissions = needs(isReadOnly || writtenKeys ? 'read' : 'write', keys?.(args));
   return permissions.concat(needs('write', writtenKeys?.(args)), right === undefined ? [] : RIGHTS[right]);
 }
@@ -45,7 +46,7 @@ function isPlain({ runsInStateMachine, keys, hasUndeclaredKeys }: RedisCommandSp
   return runsInStateMachine && keys === firstArgument && !hasUndeclaredKeys && !hasOwnExecution;
 }
 
-/** Returns all commands. The type of `handlers` makes the compiler report a row that lacks one. */
+/** Returns all commands. The type of `handlers` makes the compiler report a missing handler. */
 export function defineCommands(handlers: Handlers & Readonly<Record<NameWithHandler, Handler>>): RedisCommand[] {
   const byName = new Map<string, Handler>(Object.entries(handlers));
   const commands = PUBLIC_REDIS_COMMANDS.map<RedisCommand>((spec) => ({

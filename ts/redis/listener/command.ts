@@ -10,7 +10,7 @@ import type { Session } from './session.js';
 /**
  * Determines which pipelined commands of one connection may run concurrently: only those of the same class. An
  * `exclusive` command never runs concurrently with another, and neither does a run of the class `keyRead`
- * (command-order.ts). A number is the Raft group that has all declared keys.
+ * (command-order.ts). A numeric class is the id of the Raft group that has all declared keys of the command.
  */
 export type OrderingClass = 'keyRead' | 'sentinelQuery' | 'write' | 'publish' | 'subscribe' | 'exclusive' | number;
 
@@ -28,13 +28,16 @@ export interface Handler {
   readonly permissions?: (args: Args, database: number) => readonly Permission[];
   /**
    * Builds the command that is sent through the Raft log to the state machine. If `run` is also defined, `run` is used
-   * instead, except inside MULTI or if the command names a key that is under WATCH. The `run` of a blocking command
-   * sends it itself, and so is also used under WATCH.
+   * instead, except inside MULTI or if the command names a key that is under WATCH. A blocking command uses `run` even
+   * under WATCH, because its attempts go through the log anyway.
    */
   readonly replicated?: (session: Session, args: Args, database: number) => ReplicatedCommand;
   /** Executes the command in this server's code instead of the state machine. It may call the key-value store. */
   readonly run?: (session: Session, args: Args) => ReplyOrPromise;
-  /** Serves a `keyRead` command without the log if it or its pipeline spans shards. Calls `reads` synchronously. */
+  /**
+   * Serves a `keyRead` command without the log if the command or its pipeline spans shards. Must call `reads.read`
+   * before its first `await`.
+   */
   readonly readAcrossShards?: (session: Session, args: Args, reads: PipelinedReads) => ReplyOrPromise;
   /** True if the reply depends on a key's expiry time. See transaction.ts. */
   readonly readsExpiry?: boolean;
@@ -44,7 +47,7 @@ export type Handlers = { readonly [Name in RedisCommandName]?: Handler };
 
 export interface RedisCommand extends RedisCommandSpec, Handler {
   readonly permissions: NonNullable<Handler['permissions']>;
-  /** True if its only key is its first argument, and its shard executes it as it was received. */
+  /** True if the command's only key is its first argument, and its shard executes it as it was received. */
   readonly isPlain: boolean;
 }
 

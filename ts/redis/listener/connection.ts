@@ -33,7 +33,7 @@ const PIPELINE_COMMANDS_MAX = 1_024;
 const PIPELINE_BYTES_MAX = 4 * MiB;
 /** More unparsed input than this does not wait for the end of the turn (see `#onData`). */
 const DEFERRED_INPUT_BYTES_MAX = 8 * KiB;
-/** A run pauses above this many unflushed bytes, unless its client may be unable to read before it has sent more. */
+/** A run of commands pauses while its socket has a backlog of this size. `#whenReady` has an exception. */
 const RUN_PAUSE_BYTES = 64 * KiB;
 /**
  * No command is started while this many reply bytes wait to be flushed to the socket. The limit is large, because some
@@ -60,7 +60,7 @@ interface RedisConnectionDeps extends RedisContext {
 
 interface ReplySlot {
   reply: Reply | undefined;
-  /** Follows `reply`. */
+  /** The text of a large pub/sub message, which all its subscribers share. It is sent after `reply`. */
   readonly body?: SharedMessage | undefined;
 }
 
@@ -104,9 +104,9 @@ export class RedisConnection implements SessionConnection {
   #resumeRun: (() => void) | undefined;
   /** The bytes of completed replies that the operating system has not yet accepted. */
   #unflushedBytes = 0;
-  /** The part of them that is counted as pub/sub messages. Replies are taken to be flushed first. */
+  /** The part of `#unflushedBytes` that is counted as pub/sub messages. Replies are taken to be flushed first. */
   #messageBytes = 0;
-  /** The part of them that is in shared messages, which account for their own memory. */
+  /** The part of `#unflushedBytes` that is in shared messages, which account for their own memory. */
   #sharedBytes = 0;
   /**
    * Only moves forward, and may skip states:
@@ -122,6 +122,7 @@ export class RedisConnection implements SessionConnection {
   #isYielding = false;
   #blockedPauseTimer: Timer | undefined;
   #hasRunRequest = false;
+  /** True once `#skipNext` has dropped a pop. Later commands may depend on the pop, so they are dropped too. */
   #hasSkippedPop = false;
   readonly #mustWait: ReturnType<typeof fairShareThrottle>;
   /** The `onClose` callback of each `pause` that is in effect. */
@@ -175,7 +176,7 @@ export class RedisConnection implements SessionConnection {
 
   /**
    * True if the time slice is used up. The first request of an unauthenticated client runs anyway: it may be an AUTH,
-   * and until that has run, the input behind it counts towards limits that close the connection.
+   * and until the AUTH has run, the input behind it counts towards limits that close the connection.
    */
   #isOutOfTime(): boolean {
     return this.#deps.timeSlicer.isExhausted && (this.#hasRunRequest || this.session.caller !== undefined);
@@ -467,7 +468,7 @@ export class RedisConnection implements SessionConnection {
     return !isFull && !this.#isEnding() && this.#pauses.size === 0 && this.#order.canStart(ordering);
   }
 
-  /** Drops a command whose reply no client would receive. Later commands may depend on a pop, so they go too. */
+  /** Drops the next command, after the client has reset the connection and can receive no reply. */
   #skipNext(): void {
     this.#startOpenRun();
     this.#complete(this.#includeNext(this.#begin(/* ordering */ undefined, 'alone')), '');
@@ -497,8 +498,8 @@ export class RedisConnection implements SessionConnection {
 
   // SAFETY: similar commands join a run without being admitted one by one.
   // Claim:   `Dispatcher.admit` would accept each of them, and charge nothing.
-  // Why:     apart from permissions and quotas, it depends only on a plain command's name and number of words, and on
-  //          the session, which no such command changes. This caller has all permissions and no quota.
+  // Why:     apart from permissions and quotas, admission depends only on a plain command's name and number of words,
+  //          and on the session, which no plain command changes. `needsNoChecks` means all permissions and no quota.
   // Tested:  test/unit/redis/runs.test.ts
   #addToRun(ordering: OrderingClass | undefined, route: CommandRoute): void {
     const run = this.#openRun?.run ?? this.#createRun(route);
@@ -582,8 +583,8 @@ export class RedisConnection implements SessionConnection {
   #whenReady(stallMs: number | undefined): Promise<boolean> {
     const { clock, timeSlicer } = this.#deps;
     const fairShare = this.session.caller?.fairShare;
-    // Messages that wait behind the run do not count. While input is paused, the client may be blocked in sending its
-    // pipeline, and unable to read.
+    // Only the writer's backlog counts, and not the pub/sub messages that wait behind the run. While input is paused,
+    // the higher limit applies, because the client may be blocked in sending its pipeline, and unable to read.
     const isBacklogged = (): boolean =>
       this.#writer.backlogBytes >= (this.#socket.isPaused() ? UNFLUSHED_PAUSE_BYTES : RUN_PAUSE_BYTES);
     const startTimer = (): Timer | undefined => (stallMs === undefined ? undefined : clock.after(stallMs, onTimeout));
@@ -599,7 +600,7 @@ export class RedisConnection implements SessionConnection {
         if (isOpen && timeSlicer.isExhausted) return timeSlicer.defer(this.#pump, fairShare);
         this.#resumeRun = undefined;
         stallTimer?.cancel();
-        // The client decides how long a run lasts, so the run must not outlast its rights.
+        // The client decides how long a run lasts, so the user's rights are checked again before each step.
         const { caller } = this.session;
         if (!isOpen || !(caller?.isClosed || caller?.mayBeOutdated)) resolve(isOpen);
         else reject(new EraftError('ERAFT_UNAVAILABLE', "the user's rights have changed, or cannot be confirmed"));
@@ -667,6 +668,7 @@ export class RedisConnection implements SessionConnection {
     this.#unflushedBytes -= released.length;
     this.#deps.memory.onTransfer(this.#account, writtenBytes);
     if (typeof released === 'string') {
+      // The text mixes replies and messages. It releases messages only as far as they exceed what is still unflushed.
       const messageBytes = Math.max(0, this.#messageBytes + this.#sharedBytes - this.#unflushedBytes);
       this.#messageBytes -= messageBytes;
       this.trackMemory(-messageBytes);

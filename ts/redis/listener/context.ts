@@ -27,6 +27,6 @@ export interface RedisContext {
   readonly logger: Logger;
   /** The timers of this clock do not keep the process running. */
   readonly clock: Clock;
-  /** Undefined outside of tests, because secrets must come from the operating system's secure generator. */
+  /** Replaces the operating system's secure generator of secrets. Only tests set it. */
   readonly random: Random | undefined;
 }

@@ -22,7 +22,10 @@ import type { RequestQueue } from './request-queue.js';
 import { type Args, type RawRequest, REQUEST_ARGS_MAX, REQUEST_BYTES_MAX, sliceArgs } from './request-reader.js';
 import type { Session } from './session.js';
 
-/** The most keys or channels in one command. Each costs the listener far more than an element, which it only copies. */
+/**
+ * The most keys or channels in one command. The listener must route and authorize each of them, whereas it only copies
+ * the other arguments.
+ */
 const NAMES_MAX = 65_536;
 /** Longer than the name of any command. */
 const NAME_BYTES_MAX = 32;
@@ -49,7 +52,7 @@ function isNamed(bytes: Buffer, start: number, length: number, name: string | un
 
 export class Dispatcher {
   readonly #commands: ReadonlyMap<string, RedisCommand>;
-  /** Finds a command without decoding its name. It lacks subcommands, and those whose hash another one has. */
+  /** Finds a command without decoding its name. It lacks subcommands, and keeps only one command per hash. */
   readonly #commandsByHash = new Map<number, RedisCommand>();
   /** The last result of `#commandsByHash`. Pipelines often repeat a command. */
   #lastFound: RedisCommand | undefined;
@@ -93,13 +96,14 @@ export class Dispatcher {
       transaction.markFailed();
       // The client may have pipelined an EXEC, which must not run without the protection of this failed WATCH.
       if (command?.name === 'watch' && EraftError.is(error)) transaction.invalidateWatch();
+      // A failed SELECT of the current database is harmless: later commands still reach the intended keys.
       if (command?.name === 'select' && lowerCaseArg(queue.args()[1]) !== String(session.database))
         session.hasFailedSelect = true;
       throw error;
     }
   }
 
-  /** Explains why a request has no command. One without words was skipped because of its size. */
+  /** Explains why a request has no command. A request without words was skipped because of its size. */
   #rejectionOf(args: Args): string {
     return args.length === 0
       ? TOO_LARGE_ERROR

@@ -8,11 +8,12 @@ import type { RequestReader } from './request-reader.js';
 export const PARSE_STEP_BYTES = 16 * KiB;
 
 /**
- * A method that returns false pauses the input. With `mayWait`, `resume` is called once there is room. A connection
- * whose commands are running does not wait, but tries again when they have released their memory.
+ * If `mayParse` or `mayReceive` returns false, the connection pauses its input. If it has passed `mayWait`, `resume` is
+ * called once there is room. A connection whose commands are running does not pass `mayWait`, but asks again when those
+ * commands have released their memory.
  */
 export class InputMemory {
-  /** The memory of the queued and running commands. `update` counts its changes. */
+  /** The memory of the queued and running commands. Call `update` after changing it. */
   requestBytes = 0;
   readonly #memory: ClientMemory;
   readonly #account: MemoryAccount;
@@ -38,7 +39,10 @@ export class InputMemory {
     return this.#reservedBytes > 0 && this.#reader.expectedBytes > 0;
   }
 
-  /** A paused socket would not report that a blocked client has left, so its input is read while the pool has room. */
+  /**
+   * True for a blocked client whose input should still be read, because a paused socket would not report that the
+   * client has left. Beyond a small amount of input, this requires that more than half of the pool is free.
+   */
   get mayReadAhead(): boolean {
     const { pool } = this.#memory;
     return this.#isBlocked && (this.#reader.memoryBytes < PARSE_STEP_BYTES || pool.free > pool.used);
@@ -109,7 +113,7 @@ export class InputMemory {
       this.#cancelWait = this.#memory.reserve(this.#account, growth, (isGranted) => {
         if (!isGranted) return;
         this.#cancelWait = undefined;
-        this.#countedBytes += growth;
+        this.#countedBytes += growth; // `reserve` has added it to the account
         this.#reservedBytes = bytes;
         this.#resume();
       });

@@ -1,7 +1,5 @@
-// The handlers of those commands on keys for which the listener does more than their row of the table says. Reads of
-// strings can span shards, DEL may be divided, and MOVE and COPY can name a key in another database.
-//
-// Each `run` converts its keys to stored keys (../proto/databases.ts), so what it sends to the log needs no SELECT.
+// The handlers of the commands on keys that need more than their row of proto/redis-commands.txt. Reads of strings can
+// span shards, DEL may be divided, and MOVE and COPY can name a key in another database.
 import { EraftError } from '../../base/errors.js';
 import { keyPermission } from '../../kv/auth/access-control.js';
 import { isValidKey } from '../client/request.js';
@@ -12,9 +10,9 @@ import { array, integer, integerOfReply, lowerCaseArg, nil, type Reply } from '.
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
 
-/** The limit on the key bytes that one DEL deletes atomically. */
+/** The key bytes after which a DEL is divided, so that each request fits into a write batch. */
 const DELETION_BYTES_MAX = 750_000;
-/** A shorter key counts as this long, so that DELETION_BYTES_MAX also limits the number of keys. */
+/** A shorter key counts as this long, which keeps the keys of a request below `DECLARED_KEYS_MAX`. */
 const DELETED_KEY_BYTES_MIN = 50;
 
 const WRONG_TYPE: Reply = '-WRONGTYPE Operation against a key holding the wrong kind of value\r\n';
@@ -69,7 +67,7 @@ function deletionChunks(keys: Args): Args[] {
   return chunks;
 }
 
-/** Implements DEL and UNLINK. Each chunk is deleted atomically. */
+/** Implements DEL and UNLINK. Each chunk is deleted atomically. It names stored keys, and so needs no SELECT. */
 async function del(session: Session, args: Args): Promise<Reply> {
   const chunks = deletionChunks(allKeys(session, args));
   const deletions = chunks.map((keys) => session.runReplicated({ args: [argAt(args, 0), ...keys], keys }));

@@ -9,16 +9,21 @@ const KEYS_PER_STEP = 1_000;
 /** A pass begins with this many steps without a pause. INFO waits for them, but no longer than `WAIT_MS_MAX`. */
 const UNTHROTTLED_STEPS = 10;
 const WAIT_MS_MAX = 250;
-/** After a later step, and after a whole pass, counting pauses for this multiple of the time that it took. */
+/**
+ * After each further step, counting pauses for this multiple of the average step. After a pass, it pauses for this
+ * multiple of the whole pass.
+ */
 const THROTTLE_FACTOR = 30;
-/** A slower step has probably waited for a leader, and counts as this long. */
+/** A step that takes longer than this has probably waited for a leader, so the rest of its time does not count. */
 const STEP_MS_MAX = 200;
 /** A pass is suspended this long after the last INFO. */
 const IDLE_AFTER_MS = 60_000;
 
 interface Totals {
   keys: number;
+  /** The number of keys with a TTL. */
   expires: number;
+  /** The sum of their TTLs. */
   ttlMs: number;
 }
 
@@ -74,7 +79,7 @@ export class KeyCounter {
     this.#unfinished ??= { byDatabase: [], steps: 0, elapsedMs: 0 };
     const pass = this.#unfinished;
     while (await this.#step(pass)) {
-      // The store has outgrown the last count.
+      // The store has about doubled since the last pass, so the unfinished count is the better estimate.
       if (this.#completed !== undefined && pass.steps >= 2 * this.#completed.steps) this.#completed = undefined;
       if (pass.steps < UNTHROTTLED_STEPS) continue;
       stopWaiting();

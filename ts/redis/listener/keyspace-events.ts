@@ -8,7 +8,7 @@ import type { Siblings } from './siblings.js';
 
 const DELETED: KeyspaceEvent = ['g', 'del'];
 /**
- * The events for a change whose cause has none of its own in proto/redis-events.txt. `touch` changes only a key's TTL.
+ * The events for a change whose cause is not listed in proto/redis-events.txt. `touch` changes only a key's TTL.
  * The classes are `$` for strings, `g` for generic commands, `x` for expiry, and `h`, `l`, `s`, `z` and `t` for the
  * collections.
  */
@@ -19,6 +19,8 @@ const EVENTS_BY_KIND: Readonly<Record<number, readonly KeyspaceEvent[]>> = {
 };
 /** The classes for which the flag `A` is shorthand in `notify-keyspace-events`. */
 const EVENT_CLASSES = 'g$lshzxetd';
+/** Hashes, lists, sets and sorted sets. An empty stream keeps its key. */
+const CLASSES_DELETED_WHEN_EMPTY = 'hlsz';
 /** `K` and `E` enable the keyspace and keyevent channels. `n` and `m` are accepted, but have no events here. */
 const VALID_FLAGS = [...`${EVENT_CLASSES}nKEm`];
 
@@ -27,13 +29,16 @@ export const KEY_CHANGE_KINDS = (1 << CHANGE.put) | (1 << CHANGE.delete) | (1 <<
 /** The common prefix of the `__keyspace@…` and `__keyevent@…` channel names. */
 export const EVENT_PREFIX = '__key';
 
-/** Returns true for a change that Redis does not announce, such as XACK. It adds no element. */
+/**
+ * Returns true for a change that Redis does not announce, such as XACK. A silent change adds no element, so it need not
+ * wake blocked clients.
+ */
 export const isSilent = ({ cause }: Pick<RawChange, 'cause'>): boolean => EVENTS_BY_CAUSE[cause]?.length === 0;
 
 function eventsOf(kind: number, cause: number): readonly KeyspaceEvent[] {
   const events = EVENTS_BY_CAUSE[cause] ?? EVENTS_BY_KIND[kind] ?? [];
   // A command that removes the last element of a collection also deletes its key.
-  return kind === CHANGE.delete && events.some(([eventClass]) => 'hlsz'.includes(eventClass))
+  return kind === CHANGE.delete && events.some(([eventClass]) => CLASSES_DELETED_WHEN_EMPTY.includes(eventClass))
     ? [...events, DELETED]
     : events;
 }

@@ -9,8 +9,8 @@ import { WORK_PER_REQUEST } from '../../kv/auth/quota.js';
 import type { FullNodeStatus } from '../../kv/status/status.js';
 import { shareCalls } from '../../server/common/shared-calls.js';
 import type { RedisChangeFeed } from './change-feed.js';
-import type { RedisContext } from './context.js';
 import { STATUS_TIMEOUT_MS } from './cluster-nodes.js';
+import type { RedisContext } from './context.js';
 import { throwRedisError } from './replies.js';
 import type { RedisStore } from './store.js';
 import type { Subscriber } from './user-subscriptions.js';
@@ -24,7 +24,10 @@ export const NUMSUB_CHANNEL = '\0eraft:numsub';
 const RESPONSE_TIMEOUT_MS = 2_000;
 const CHANNELS_MAX = 10_000;
 const QUERY_ID_BYTES = 16;
-/** The work of a query for each thread, which gets it from the feed that all users share and responds via the log. */
+/**
+ * The work that a query is charged per listener thread. It is high, because each thread receives the query from the
+ * feed that all users share, and responds through the Raft log.
+ */
 const WORK = { perQuery: 4 * WORK_PER_REQUEST, perChannel: 4 * KiB, perByte: 16 };
 const TOO_MANY_CHANNELS = 'ERR too many channels; request fewer';
 
@@ -36,7 +39,10 @@ export class ClusterNumsub {
   readonly #deps: NumsubDeps;
   readonly #feed: RedisChangeFeed;
   readonly #countLocal: CountLocal;
-  /** No result is older than its call, so it shows every subscription that was confirmed before. */
+  /**
+   * Returns statuses that were requested after the call, so they reflect every subscription that was confirmed before
+   * it.
+   */
   readonly #nodeStatuses: () => Promise<readonly FullNodeStatus[]>;
   readonly #pendingQueries = new Map<string, (response: number[]) => void>();
 

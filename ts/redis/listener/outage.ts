@@ -15,7 +15,7 @@ import { RedisError } from '../client/result.js';
 
 /** How long a command waits for its shard. A node that reaches no quorum at all closes its connections sooner. */
 export const COMMAND_TIMEOUT_MS = 20_000;
-/** Counts from when the node notices that the quorum is gone, which takes about another second. */
+/** How long the checks must fail. They start to fail about a second after the last contact with a quorum. */
 const ISOLATED_AFTER_MS = 11_000;
 const CHECK_INTERVAL_MS = 500;
 

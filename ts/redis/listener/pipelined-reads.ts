@@ -1,5 +1,5 @@
-// Serves the GET, MGET and EXISTS commands of one Redis connection that span shards, alone or together. Separate reads
-// of the store are unordered, so the commands that start together are combined into one `getMany`.
+// Serves the GET, MGET, EXISTS and TOUCH commands of one Redis connection if their keys are in several shards. Separate
+// reads of the store are unordered, so the commands that start together are combined into one `getMany`.
 //
 // SAFETY: the reads of one connection never go back in time.
 // Claim:   a read command sees a state that is at least as new as the one that the previous read command saw.
@@ -56,7 +56,9 @@ export class PipelinedReads {
     }
   }
 
-  /** Divides the commands until the error concerns only one. If that one is too large, its keys are divided too. */
+  /**
+   * Divides the commands until the error concerns a single command. If its reply is too large, divides its keys too.
+   */
   async #retryOrReject(reads: readonly Read[], error: unknown): Promise<void> {
     const isDamaged = EraftError.is(error) && error.code === 'ERAFT_DATA_DAMAGED';
     const mayRetry = !this.#session.connection.isClosed && (exceedsFrame(error) || (isDamaged && reads.length > 1));
@@ -65,7 +67,10 @@ export class PipelinedReads {
     else await this.#readInParts(reads[0] as Read);
   }
 
-  /** Like a streamed reply, this holds a snapshot for a time that the client chooses, so it shares their limit. */
+  /**
+   * Reads one command's keys in several requests. Like a streamed reply, this pins a read snapshot for a time that
+   * depends on the client, so it takes a slot from stream-slots.ts.
+   */
   async #readInParts({ keys, onEntry, resolve, reject }: Read): Promise<void> {
     const { store, connection } = this.#session;
     const release = await this.#session.acquireStreamSlot();

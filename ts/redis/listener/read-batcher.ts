@@ -1,6 +1,6 @@
 // Serves the runs of reads of all connections from a local replica's memory, if that needs no ReadIndex round. The runs
-// of one turn, user and shard cross the native boundary together, and share a snapshot. Each is its own request, with
-// its own budget, so a miss or an error affects no other.
+// of one turn, user and shard cross the native boundary together, and share a read snapshot. Each run has its own cost
+// budget and result, so a cache miss or an error in one run does not affect the others.
 import type { Clock } from '../../base/clock.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import { type FairShare, WORK_PER_MS } from '../../kv/auth/quota.js';
@@ -22,18 +22,21 @@ import {
 import { BufferView } from './request-reader.js';
 import { fairShareThrottle, type TimeSlicer } from './time-slicer.js';
 
-/** Has room for the largest value after the replies of a full request. */
+/** The output of one native call. It has room for the largest value, in addition to the smaller replies before it. */
 const OUTPUT_BYTES = 1.5 * LIMITS.valueBytesMax;
 /** The input of one native call, after which a batch checks its time slice and its user's fair share again. */
 const INPUT_BYTES = 128 * KiB;
-/** The price of time that is spent on misses. It limits those of one user to 40 % of the thread's time. */
+/**
+ * The work that is charged for time spent on cache misses. A user may do `WORK_PER_MS`, so this factor limits the
+ * misses of one user to 40 % of the thread's time.
+ */
 const MISS_WORK_PER_MS = 2.5 * WORK_PER_MS;
-/** The most time that is charged for one step. A longer one has met a pause of the process. */
+/** The most time that is charged for one native call. If a call takes longer, the process was probably paused. */
 const CHARGED_MS_MAX = 50;
 /** Accepts whatever the replica has applied. */
 const ANY_STATE: ReadBarrier = { index: 0, dueCutoff: undefined, logTime: 0 };
 
-/** Receives undefined if the commands must be sent as a request. Must not throw. */
+/** Receives undefined if the local replica cannot answer, so that the caller must send a request. Must not throw. */
 type OnReplies = (replies: RedisReplies | undefined) => void;
 
 interface BatchedRead {
@@ -63,7 +66,8 @@ export class ReadBatcher {
   }
 
   /**
-   * Reads linearizably, after the user's other connections have had their turn. Returns false if that needs a round.
+   * Adds a linearizable read to a batch, which runs in a later time slice. Returns false if the local replica cannot
+   * serve it without a ReadIndex round.
    */
   tryAdd(user: FairShare | undefined, group: number, reads: RedisReads, onReplies: OnReplies): boolean {
     const batch = this.#open.get(user)?.get(group) ?? this.#openBatch(user, group);
@@ -109,7 +113,7 @@ export class ReadBatcher {
       const length = u32At(this.#output, offset);
       results.push(length === 0 ? undefined : decodeLocalRedisResult(this.#output, offset + BATCH_HEADER_BYTES));
       offset += paddedReadBytes(length);
-      // Only `readStale` passes a barrier, and is not counted.
+      // The estimates of `readStale`, which alone passes a barrier, do not count as reads of the shard.
       if (results[i] !== undefined && barrier === undefined)
         this.#reader?.countRead(group, bodies[i] as Buffer, (batch[i] as BatchedRead).reads.commands.keyCount);
     }

@@ -1,7 +1,6 @@
-// Serves consecutive read-only commands of one connection outside the log. Those that follow each other in one shard
-// are one request, whose replies return as RESP (native/core/src/store/redis/reads.rs). A command that this cannot
-// answer is streamed, repeated with a higher budget, or sent through the log; docs/internals/redis-listener.md has the
-// table.
+// Serves consecutive read-only commands of one connection outside the log. Adjacent commands for the same shard form
+// one request, whose replies return as RESP (native/core/src/store/redis/reads.rs). A command that its request cannot
+// answer is streamed, repeated with a higher budget, or sent through the log (docs/internals/redis-listener.md).
 //
 // SAFETY: the reads of one connection never go back in time.
 // Claim:   a command sees a state that is at least as new as the one that the previous command saw.
@@ -30,19 +29,25 @@ import { type Args, toRawRequest } from './request-reader.js';
 import type { Session } from './session.js';
 
 const COMMANDS_MAX = 128;
-/** No command joins a request of this size. A request may be answered only in part, and its rest is encoded again. */
+/**
+ * A request that has reached this size takes no further command. The size is small, because a request may be answered
+ * only in part, and its rest is then encoded again.
+ */
 const REQUEST_BYTES_TARGET = 64 * KiB;
 /** The encoded size of a word, beyond its bytes. */
 const WORD_FRAMING_BYTES = 16;
 /** The most commands in one `getMany`. It is low, because each can return a megabyte. */
 const CROSS_SHARD_COMMANDS_MAX = 32;
-/** Bounds the memory of a command, and its time on a read thread. One that needs more goes through the log. */
+/**
+ * The full cost budget of a read. It bounds a command's memory, and its time on a read thread. A command that needs
+ * more goes through the log.
+ */
 const COST_MAX = 64 * MiB;
-/** A restricted user's command gets this budget at once, and a full one only through the user's script queue. */
+/** A restricted user's command gets this budget at once, and the full budget only through the user's script queue. */
 const UNQUEUED_COST_MAX = 4 * MiB;
 /**
- * Work is charged only when its reply arrives. A user who has this many reads pending therefore gets the lower budget,
- * and gains little by opening more connections.
+ * Work is charged only when its reply arrives. A user who has this many reads pending therefore gets only
+ * `UNQUEUED_COST_LOW`, and gains little by opening more connections.
  */
 const PENDING_READS_MANY = 16;
 const UNQUEUED_COST_LOW = 128 * KiB;
@@ -61,7 +66,7 @@ type Step = Promise<void> | undefined;
 export class ReadRun implements CommandRun {
   readonly #session: Session;
   readonly requests: RequestQueue;
-  /** For each request that is not plain, the form that its shard executes. */
+  /** Parallel to `requests`: the form that the shard executes, or undefined where `RequestQueue.isPlain` holds. */
   readonly #replicated: (ReplicatedCommand | undefined)[] = [];
   /** The replies that have not been passed on yet. */
   #text: Reply = '';
@@ -94,7 +99,10 @@ export class ReadRun implements CommandRun {
     );
   }
 
-  /** Returns the size of the local replica's reply to the first queued command, if it has one without streaming. */
+  /**
+   * Returns the size of the local replica's reply to the first queued command, and charges the user for the read.
+   * Returns undefined if the reply is not in memory, or would be streamed.
+   */
   static estimateReplyBytes(session: Session, queue: RequestQueue): number | undefined {
     const run = new ReadRun(session);
     run.requests.copyFrom(queue, run.prepare(queue, /* withSimilar */ false));
@@ -183,7 +191,8 @@ export class ReadRun implements CommandRun {
     let hasUndeclaredKeys = false;
     const end = Math.min(countMax, this.requests.length);
     const areAllPlain = this.#replicated.length === 0;
-    let count = areAllPlain && onlyShard !== undefined ? this.requests.addReads(0, end, REQUEST_BYTES_TARGET, commands) : 0;
+    let count =
+      areAllPlain && onlyShard !== undefined ? this.requests.addReads(0, end, REQUEST_BYTES_TARGET, commands) : 0;
     for (; count < end && commands.respBytes < REQUEST_BYTES_TARGET; count++) {
       if (onlyShard === undefined && count > 0 && this.#shardOfCommand(count) !== shard) break;
       if (!this.#tryAdd(count, commands)) break;
@@ -325,7 +334,8 @@ export class ReadRun implements CommandRun {
         costMax: COST_MAX,
       })) {
         if (part.next.type === 'log' || part.errorCount > 0) break;
-        // The slot covers one part. More pile up only for a client that sends its whole pipeline before it reads.
+        // The stream slot accounts for the memory of one part. Further parts pile up only for a client that sends its
+        // whole pipeline before it reads, and need memory of their own.
         if (connection.hasBacklog) await connection.replyMemory.waitToAddPart(part.text.length);
         this.#accept(part, output);
         hasBegun = true;
@@ -348,7 +358,8 @@ export class ReadRun implements CommandRun {
     const replies = Array.from({ length: count }, async (_, i) => {
       const command = this.requests.command(i);
       const replicated =
-        this.#replicated[i] ?? toReplicatedCommand(command as RedisCommand, session, this.requests.args(i), session.database);
+        this.#replicated[i] ??
+        toReplicatedCommand(command as RedisCommand, session, this.requests.args(i), session.database);
       return await (command?.readAcrossShards?.(session, replicated.args, stringReads) ??
         session.runReplicated(replicated));
     });
@@ -364,7 +375,7 @@ export class ReadRun implements CommandRun {
   }
 }
 
-/** RESP cannot report an error in the middle of a reply, so this one closes the connection. */
+/** RESP cannot report an error in the middle of a reply, so this error closes the connection. */
 function brokenReplyError(cause: unknown): EraftError {
   return new EraftError('ERAFT_UNAVAILABLE', 'a streamed reply could not be completed', { cause });
 }

@@ -15,8 +15,9 @@ export class NoRoomError extends Error {}
 export class ReplyMemory {
   readonly #memory: ClientMemory;
   readonly #account: MemoryAccount;
+  /** The size of the replies that `tryUse` has accepted since the last `release`. */
   #usedBytes = 0;
-  /** What is added to the account: at least `#usedBytes`, unless that is small. */
+  /** What was added to the account. It covers `#usedBytes` once that exceeds `SMALL_REPLY_BYTES`. */
   #heldBytes = 0;
   /** What `waitForRoom` reserves after `tryUse` has returned false. */
   #wantedBytes = 0;
@@ -63,7 +64,10 @@ export class ReplyMemory {
     this.#hasWaited = true;
   }
 
-  /** Resolves once a part of a streamed reply may pile up behind others, or after `onBacklogRead`. Holds nothing. */
+  /**
+   * Waits until there is room to queue a part of a streamed reply behind the unread ones, or until `onBacklogRead`. It
+   * keeps no reservation, because the connection counts the part when it is sent.
+   */
   async waitToAddPart(bytes: number): Promise<void> {
     if (this.#memory.tryAdmit(this.#account, bytes)) return;
     const isGranted = await new Promise((resolve) => {
@@ -102,6 +106,7 @@ export class ReplyMemory {
   createEncoder(): (bytes: Uint8Array) => Reply {
     let replyBytes = 0;
     return (bytes) => {
+      // For a closed connection, the error only stops the command. No client receives it.
       if (replyBytes > REPLY_BYTES_MAX || this.#account.isClosed)
         throwRedisError(`ERR the reply would exceed ${REPLY_BYTES_MAX} bytes; request fewer keys`);
       const reply = bulk(toByteString(bytes));

@@ -38,7 +38,10 @@ const EMPTY = Buffer.alloc(0);
 const MSET_ITEM = Buffer.from('\x04\0\0\0mset');
 /** A request that was skipped because of its size. No other request is without words. */
 export const TOO_LARGE = emptyRequest();
-/** A longer key takes the general path, which checks the limit on its stored form. */
+/**
+ * A key of up to this size is valid with the prefix of any database. A request with a longer key is not plain, so the
+ * size of its stored key is checked.
+ */
 const PLAIN_KEY_BYTES_MAX = 1_024;
 /** Removed rows are dropped once there are this many, or the queue is empty. */
 const REMOVED_ROWS_MAX = 1_024;
@@ -79,7 +82,7 @@ export class RequestQueue {
     }
   }
 
-  /** Like `copyFrom`, but removes them there. An empty queue takes all requests by exchanging the arrays. */
+  /** Like `copyFrom`, but removes the requests from `other`. If possible, it only exchanges the queues' arrays. */
   moveFrom(other: RequestQueue, count: number): void {
     if (this.length > 0 || count < other.length || other.#first > 0) {
       this.copyFrom(other, count);
@@ -162,7 +165,7 @@ export class RequestQueue {
     return position - first;
   }
 
-  /** Returns true if the command `isPlain`, and this request has a short, valid key. */
+  /** Returns true if the request is *plain*: `RedisCommand.isPlain` holds, and its key is short and not empty. */
   isPlain(index = 0): boolean {
     return this.command(index)?.isPlain === true && isPlainKey(this.#get(index, KEY_LENGTH));
   }
@@ -198,7 +201,7 @@ export class RequestQueue {
     return count;
   }
 
-  /** The size of all requests. Their lists are never longer. */
+  /** The size of all requests in RESP. It is an upper bound of their size as lists. */
   get respBytes(): number {
     const rows = this.#rows;
     let bytes = 0;
@@ -207,7 +210,7 @@ export class RequestQueue {
     return bytes;
   }
 
-  /** Encodes all requests as the log has them. */
+  /** Encodes all requests as lists, and returns the offset after them. `out` needs room for `respBytes`. */
   writeLists(out: Buffer, start: number): number {
     return convertToLists(out, start, this.#copyTo(out, start));
   }

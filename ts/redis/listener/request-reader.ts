@@ -1,8 +1,8 @@
 // Splits the bytes of a connection into requests.
 //
 // A request is an array of bulk strings, or an inline command as typed in telnet. Lengths are validated as they arrive,
-// so a partial request holds no memory but its bytes. A complete one stays in its bytes too, until its words are
-// needed.
+// so a partial request holds no memory but its bytes. A complete request is described by offsets into those bytes, and
+// its words become Buffers only when they are needed.
 
 import { fromLatin1 } from '../../base/bytes.js';
 import { KiB, LIMITS, MiB } from '../../base/limits.js';
@@ -40,7 +40,7 @@ const BULK_LENGTH_MAX = 512 * MiB;
 const LINE_BYTES_MAX = 64 * KiB;
 /**
  * The limit on a request before authentication, including the blank lines that precede it. Parsing one request cannot
- * be interrupted, so this keeps each step of such a client short.
+ * be interrupted, so this keeps each step of an unauthenticated client short.
  */
 const PRE_AUTH_REQUEST_BYTES_MAX = 4 * KiB;
 /** No memory is reserved for an incomplete request until more than this has arrived. */
@@ -58,7 +58,7 @@ const LF = '\n'.charCodeAt(0);
 /** The memory of a Buffer object. */
 const WORD_OVERHEAD_BYTES = 128;
 const EMPTY = Buffer.alloc(0);
-/** The constructor that `Buffer.subarray` uses. */
+/** The constructor that `Buffer.subarray` uses. Calling it directly is faster. */
 export const BufferView: new (memory: ArrayBufferLike, offset: number, length: number) => Buffer =
   Reflect.get(Buffer, Symbol.species) ?? Buffer;
 
@@ -100,7 +100,10 @@ export class RequestReader {
     return this.#buffer.length + this.#spareCapacity;
   }
 
-  /** Twice the known size of the incomplete request, because the buffer doubles. Zero if little of it has arrived. */
+  /**
+   * The memory to reserve for the incomplete request: twice its known size, because the buffer doubles as it grows.
+   * Zero if little of the request has arrived.
+   */
   get expectedBytes(): number {
     if (this.#isTooLarge || this.#buffer.length - this.#requestStart <= SMALL_REQUEST_BYTES) return 0;
     return 2 * (Math.max(this.#validatedEnd, this.#buffer.length) - this.#requestStart);
@@ -199,6 +202,7 @@ export class RequestReader {
     return index === request.wordCount && end <= bytes.length;
   }
 
+  /** Enforces `PRE_AUTH_REQUEST_BYTES_MAX`. `endMax` is undefined for an authenticated client. */
   #checkEnd(endMax: number | undefined): void {
     if (endMax !== undefined && this.#validatedEnd > endMax)
       throwRedisError(`NOAUTH Authentication required for a request of more than ${PRE_AUTH_REQUEST_BYTES_MAX} bytes.`);
@@ -284,7 +288,7 @@ export function lengthAt(bytes: Buffer, offset: number): number {
   return length;
 }
 
-/** Returns the offset after such a line. */
+/** Returns the offset after the valid line at `offset`, such as `*3` or `$5`. */
 export function afterLine(bytes: Buffer, offset: number): number {
   let end = offset + 2;
   while (bytes[end] !== CR) end++;

@@ -1,5 +1,6 @@
-// Limits the scripts and MULTI transactions that one user has in flight in one shard. Their work is charged to the
-// user's fair share only when their results arrive, so without this limit a user could start any amount of it at once.
+// Limits the scripts that one user has in flight in one shard. MULTI transactions and expensive reads count as scripts
+// here. Their work is charged to the user's fair share only when their results arrive, so without this limit a user
+// could start any amount of work at once.
 //
 // The state machine's cost budget applies to a log entry (native/core/src/store/apply/cost.rs). The limit therefore
 // counts *batches*, the scripts that are submitted together and so share an entry. A pipeline of cheap scripts needs
@@ -14,10 +15,13 @@ import type { Execution } from '../client/request.js';
 import { RedisError } from './replies.js';
 import { fairShareThrottle } from './time-slicer.js';
 
-/** Listener threads divide this number, but each keeps at least one. */
+/** The limit for a whole node. It is divided among the listener threads, each of which gets at least one batch. */
 const BATCHES_IN_FLIGHT_MAX = 4;
 const EXPENSIVE_BATCH_WORK = SCRIPT_WORK_MAX / 2;
-/** Each script may still do 64 KiB of work once its entry's budget is used up. That adds a quarter of a budget. */
+/**
+ * Each script may still do 64 KiB of work once its entry's budget is used up. This many scripts can thus exceed
+ * `SCRIPT_WORK_MAX` by a quarter.
+ */
 const BATCH_SCRIPTS_MAX = 256;
 /** A larger batch would be spread over several entries. */
 const BATCH_BYTES_MAX = 1 * MiB;
