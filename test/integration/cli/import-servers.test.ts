@@ -4,10 +4,11 @@
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { test } from 'node:test';
 import { LIMITS } from '../../../ts/base/limits.js';
 import { EXIT } from '../../../ts/cli/exit.js';
 import { EtcdGateway } from '../../../ts/cli/transfer/etcd-gateway.js';
-import { resolveSourceServer } from '../../../ts/cli/transfer/source-server.js';
+import { resolveSourceServer, sourceError } from '../../../ts/cli/transfer/source-server.js';
 import { textOf } from '../../../ts/redis/client/elements.js';
 import { databasePrefix, storedKey } from '../../../ts/redis/proto/databases.js';
 import { issueNodeCert, writePemFiles } from '../../support/certificates.js';
@@ -206,3 +207,8 @@ transferTest(
     assert.match((await run(resume)).stderr, /ERAFT_HISTORY_LOST/);
   },
 );
+
+test('the error of a source with an IPv6 address shows the host in brackets', () => {
+  const server = resolveSourceServer('redis://[::1]', {}, {}, 60_000);
+  assert.match(String(sourceError(server, new Error('refused'))), /\[::1\]:6379/);
+});

@@ -2,6 +2,7 @@
 import { EraftError } from '../../base/errors.js';
 import { assertTlsSupported } from '../../base/tls-support.js';
 import type { PemTexts } from '../../tls/credentials.js';
+import { formatHostPort } from '../../transport/address.js';
 import { UsageError } from '../exit.js';
 import type { Io } from '../io.js';
 import { readFlagFile } from '../secrets.js';
@@ -100,7 +101,7 @@ export function sourceError({ kind, host, port, password }: SourceServer, error:
   const reason = (password ? message.replaceAll(password, '***') : message).trim() || code;
   const advice = `check that ${kind} is running, and check its address, credentials and certificates`;
   return new EraftError('ERAFT_UNAVAILABLE', {
-    summary: `cannot read from ${kind} at ${host}:${port}: ${reason}`,
+    summary: `cannot read from ${kind} at ${formatHostPort(host, port)}: ${reason}`,
     advice,
   });
 }
