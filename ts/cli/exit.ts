@@ -13,7 +13,7 @@ export const EXIT = {
   /** There is a problem with the data directory, a port, a certificate, a file permission or the version of eraft. */
   environment: 3,
   /** The key does not exist (`get`, `ttl`), a condition was not met (`cas`, `txn`, `bench`), or the lock is taken (`lock`). */
-  notFound: 4,
+  conditionNotMet: 4,
   /** The outcome is unknown: a write was sent, and may have been applied. */
   outcomeUnknown: 5,
   /** The lock was lost, and its command was stopped. Otherwise `lock` exits with the status of its command. */
@@ -75,7 +75,7 @@ export function exitCodeOf(error: unknown): ExitCode {
   if (!EraftError.is(error)) return EXIT.failure;
   if (error.outcome === 'unknown') return EXIT.outcomeUnknown;
   if (error.code === 'ERAFT_CONFIG') return EXIT.usage;
-  if (error.code === 'ERAFT_LOCK_TAKEN') return EXIT.notFound;
+  if (error.code === 'ERAFT_LOCK_TAKEN') return EXIT.conditionNotMet;
   if (error.code === 'ERAFT_LOCK_LOST') return EXIT.lockLost;
   return ENVIRONMENT_ERRORS.has(error.code) ? EXIT.environment : EXIT.failure;
 }
@@ -96,7 +96,7 @@ export function renderError(error: unknown): string {
   }
   const {
     summary,
-    reason = unquotedCause(error),
+    reason = causeUnlessInSummary(error),
     advice = ADVICE[error.code],
     impact = impactOf(error),
   } = error.explanation;
@@ -115,7 +115,7 @@ export function renderExplanation({ summary, reason, advice, impact }: ErrorExpl
 }
 
 /** Returns the message of the error's cause, unless printing it would repeat a part of the summary. */
-function unquotedCause({ cause, explanation }: EraftError): string | undefined {
+function causeUnlessInSummary({ cause, explanation }: EraftError): string | undefined {
   if (!(cause instanceof Error)) return undefined;
   const text = EraftError.is(cause) ? cause.explanation.summary : cause.message;
   return explanation.summary.includes(text) ? undefined : text;

@@ -9,7 +9,8 @@ import type { ClientTlsOptions } from '../tls/options.js';
 import { requiresTls, TLS_REQUIRED_MESSAGE } from '../tls/probe.js';
 import { parseHostPort } from '../transport/address.js';
 
-export interface HttpGetOptions {
+/** The timeout and the credentials with which a command connects to a node, over HTTP or with a `Client`. */
+export interface ConnectionOptions {
   readonly timeoutMs: number;
   readonly tls?: ClientTlsOptions | undefined;
   readonly token?: string | undefined;
@@ -22,7 +23,7 @@ export interface HttpGetOptions {
 export async function httpGet(
   endpoint: string,
   path: string,
-  options: HttpGetOptions,
+  options: ConnectionOptions,
 ): Promise<{ status: number; body: string }> {
   const address = { ...parseHostPort(endpoint), lookup: sharedLookup };
   await waitForLookup(address.host);
@@ -41,7 +42,7 @@ export async function httpGet(
   } catch (error) {
     const mayRequireTls = tls === undefined && (error as NodeJS.ErrnoException).code === 'ECONNRESET';
     if (!mayRequireTls || !(await requiresTls(address.host, address.port, options.timeoutMs))) throw error;
-    // The response that a node with the `ws` backend sends.
+    // The node reset the connection because it requires TLS. Return the explanation that the `ws` backend would send.
     return { status: 403, body: encodeTlsRejection(TLS_REQUIRED_MESSAGE) };
   }
 }

@@ -5,13 +5,13 @@ import type { Probe } from '../doctor/finding.js';
 import { decodeHttpError } from '../proto/http-error.js';
 import { parseClusterStatus } from '../proto/status.js';
 import { describeTlsError } from '../tls/error-messages.js';
-import type { HttpGetOptions } from './http-get.js';
+import type { ConnectionOptions } from './http-get.js';
 
 /**
  * Fetches one node's status. `clientError` is set if the caller's credentials or options caused the failure, rather
  * than the cluster.
  */
-export async function probe(address: string, options: HttpGetOptions): Promise<Probe & { clientError?: EraftError }> {
+export async function probe(address: string, options: ConnectionOptions): Promise<Probe & { clientError?: EraftError }> {
   const { httpGet } = await import('./http-get.js');
   try {
     const { status, body } = await httpGet(address, '/v1/status', options);

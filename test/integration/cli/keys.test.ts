@@ -78,7 +78,7 @@ test('an alias takes its value literally, also in upper case and after connectio
 });
 
 test('a TTL can be set, read, kept and removed', async () => {
-  for (const line of ['ttl t', 'ttl t 1h']) assert.equal((await run(line)).code, EXIT.notFound);
+  for (const line of ['ttl t', 'ttl t 1h']) assert.equal((await run(line)).code, EXIT.conditionNotMet);
   await kv.put('t', '1');
   assert.equal((await run('ttl t')).stdout, 'never\n');
   assert.equal((await run('ttl t 2h')).stdout, '7200000ms\n');
@@ -114,7 +114,7 @@ test('txn prints the result of each operation, or the same failed conditions as 
   const headers = { 'content-type': 'application/json' };
   const response = await fetch(`http://${env.ERAFT_ENDPOINTS}/v1/transact`, { method: 'POST', body, headers });
   assert.deepEqual(JSON.parse(stdout).failed, JSON.parse(await response.text()).failed);
-  assert.deepEqual([code, await kv.get('y')], [EXIT.notFound, '2']);
+  assert.deepEqual([code, await kv.get('y')], [EXIT.conditionNotMet, '2']);
 });
 
 test('bench counts reads of missing keys, and none after a fill', async () => {

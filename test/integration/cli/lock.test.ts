@@ -41,7 +41,7 @@ test('the command inherits the umask of the caller', TIMEOUT, async (t) => {
 test('if the lock is taken, --wait-ms 0 runs nothing and leaves the queue', TIMEOUT, async () => {
   const held = await kv.lock('c');
   const { code, stdout } = await eraft(['lock', 'c', '--wait-ms', '0', '--', 'echo', 'ran'], { env });
-  assert.deepEqual([code, stdout], [EXIT.notFound, '']);
+  assert.deepEqual([code, stdout], [EXIT.conditionNotMet, '']);
   await held.release();
   await (await kv.lock('c', { wait: false })).release();
 });

@@ -61,7 +61,10 @@ describe('eraft bench', { timeout: 600_000 }, () => {
 
   test('thresholds decide the exit code, in each step of a sweep too', async () => {
     await bench('put --rate 100 --max-latency p99=60s --min-throughput 1%');
-    const { thresholds } = await bench('mixed --max-latency get:p50=1us --max-latency put:p50=60s', EXIT.notFound);
+    const { thresholds } = await bench(
+      'mixed --max-latency get:p50=1us --max-latency put:p50=60s',
+      EXIT.conditionNotMet,
+    );
     assert.deepEqual(
       thresholds.map(({ name, passed }) => [name, passed]),
       [
@@ -70,7 +73,7 @@ describe('eraft bench', { timeout: 600_000 }, () => {
         ['put p50', true],
       ],
     );
-    await bench('put --sweep 5,1000 --min-throughput 20', EXIT.notFound);
+    await bench('put --sweep 5,1000 --min-throughput 20', EXIT.conditionNotMet);
   });
 
   test('transactions on a shared key are retried, and a single caller has no conflicts', async () => {

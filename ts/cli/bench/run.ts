@@ -5,7 +5,7 @@ import { unlessAborted } from '../../client/abort.js';
 import { Client } from '../../client/client.js';
 import { explainConnectError } from '../commands/client-options.js';
 import { EXIT, renderExplanation } from '../exit.js';
-import type { HttpGetOptions } from '../http-get.js';
+import type { ConnectionOptions } from '../http-get.js';
 import { type Io, write } from '../io.js';
 import { withStatusLine } from '../progress.js';
 import { cleanupCommand, Dataset } from './dataset.js';
@@ -20,15 +20,15 @@ import { judge, type Thresholds } from './thresholds.js';
 
 const PROGRESS_BAR_WIDTH = 20;
 
-export interface Target {
+export interface PrefixLocation {
   readonly endpoints: readonly string[];
-  readonly connection: HttpGetOptions;
+  readonly connection: ConnectionOptions;
   readonly prefix: string;
 }
 
 export interface BenchJob {
   readonly plan: BenchPlan;
-  readonly connection: HttpGetOptions;
+  readonly connection: ConnectionOptions;
   readonly sweep: Sweep;
   readonly thresholds: Thresholds;
   /** Prints the results, and returns the exit code. It runs before the cleanup, which may take long. */
@@ -45,7 +45,7 @@ interface LockedPrefix {
 
 /** Connects, and holds the lock of the prefix while `action` runs. */
 function withLockedPrefix(
-  { endpoints, connection, prefix }: Target,
+  { endpoints, connection, prefix }: PrefixLocation,
   io: Io,
   action: (locked: LockedPrefix) => Promise<number>,
 ) {
@@ -185,7 +185,7 @@ export function runBench(job: BenchJob, io: Io): Promise<number> {
 }
 
 /** Deletes the keys that an earlier run kept or left behind. */
-export function runCleanup(target: Target, io: Io): Promise<number> {
+export function runCleanup(target: PrefixLocation, io: Io): Promise<number> {
   return withLockedPrefix(target, io, async ({ dataset, signal }) => {
     const hasRecord = dataset.exists;
     if (!(await removeKeys(dataset, target.prefix, io, signal))) return EXIT.failure;

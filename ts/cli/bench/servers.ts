@@ -1,7 +1,7 @@
 // Describes the cluster under test, and derives figures of its nodes from their metrics before and after a measurement.
 import { EraftError, type NodeAddress } from '../../base/errors.js';
 import type { Client } from '../../client/client.js';
-import { type HttpGetOptions, httpGet } from '../http-get.js';
+import { type ConnectionOptions, httpGet } from '../http-get.js';
 import type { Summary } from './measure.js';
 import { sum } from './statistics.js';
 import { errorCodeOf } from './tally.js';
@@ -51,7 +51,7 @@ export async function describeCluster(client: Client, signal: AbortSignal): Prom
   }
 }
 
-async function scrape({ address }: NodeAddress, connection: HttpGetOptions): Promise<Scrape> {
+async function scrape({ address }: NodeAddress, connection: ConnectionOptions): Promise<Scrape> {
   if (address === undefined) return { unavailable: 'the node serves no clients' };
   try {
     const { status, body } = await httpGet(address, '/metrics', { ...connection, timeoutMs: SCRAPE_TIMEOUT_MS });
@@ -89,7 +89,7 @@ function figuresBetween(before: Scrape, after: Scrape): NodeFigures | Unavailabl
 /** Reads the metrics of all nodes. The returned function reads them again, and compares. */
 export function observeServers(
   cluster: ClusterDescription,
-  connection: HttpGetOptions,
+  connection: ConnectionOptions,
 ): (measured: Summary) => Promise<ServerFigures> {
   const observed = ('nodes' in cluster ? cluster.nodes : []).map((node) => ({ node, first: scrape(node, connection) }));
   return async ({ operations, seconds }) => {

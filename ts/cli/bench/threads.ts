@@ -2,7 +2,7 @@
 import { Worker } from 'node:worker_threads';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
 import { packageFile } from '../../base/package-files.js';
-import type { HttpGetOptions } from '../http-get.js';
+import type { ConnectionOptions } from '../http-get.js';
 import type { Load, LoadSource } from './generator.js';
 import type { Assignment } from './operation-source.js';
 import type { BenchPlan } from './plan.js';
@@ -10,7 +10,7 @@ import { emptyTally, mergeTally, type Tally } from './tally.js';
 
 export interface ThreadData {
   readonly assignment: Assignment;
-  readonly connection: HttpGetOptions;
+  readonly connection: ConnectionOptions;
   /** One counter, which all threads share. */
   readonly filledCount: Uint32Array;
 }
@@ -36,7 +36,7 @@ export class GeneratorThreads implements LoadSource {
   #crash: unknown;
   #nextId = 0;
 
-  constructor(plan: BenchPlan, prefixes: readonly Uint8Array[], connection: HttpGetOptions) {
+  constructor(plan: BenchPlan, prefixes: readonly Uint8Array[], connection: ConnectionOptions) {
     this.#workers = Array.from({ length: plan.threads }, (_, thread) => {
       const assignment = { plan, thread, prefixes };
       const workerData: ThreadData = { assignment, connection, filledCount: this.#filledCount };

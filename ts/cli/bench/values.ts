@@ -21,15 +21,15 @@ export function valueGenerator({ bytes, compressibility, seed }: ValueOptions): 
   const randomWords = Math.ceil(randomBytes / 4);
   const words = new Int32Array(Math.max(randomWords, Math.ceil(bytes / 4)));
   const value = new Uint8Array(words.buffer, 0, bytes);
-  const stream = scramble(seed);
+  const seedHash = scramble(seed);
   // The state of Marsaglia's xorshift128. A generator with 32 bits of state would repeat itself after 16 GiB.
-  const state = Int32Array.from([1, 2, 3, 4], (i) => scramble(stream + i));
+  const state = Int32Array.from([1, 2, 3, 4], (i) => scramble(seedHash + i));
   let count = 0;
   return () => {
     // The seed and the count can be recovered from these two words, so no other value starts with them.
-    const first = (scramble(count++) + stream) | 0;
+    const first = (scramble(count++) + seedHash) | 0;
     words[0] = first;
-    words[1] = scramble(first) ^ stream;
+    words[1] = scramble(first) ^ seedHash;
     let x = state[0] as number;
     let y = state[1] as number;
     let z = state[2] as number;

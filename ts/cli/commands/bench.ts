@@ -212,7 +212,7 @@ async function report(
     await writeFile(flags.report, await renderHtmlReport(results, interrupted && flags.sweep !== undefined));
   }
   if (steps.some(({ operations }) => operations === 0)) return EXIT.failure;
-  return steps.every(({ thresholds }) => thresholds.every(({ passed }) => passed)) ? EXIT.ok : EXIT.notFound;
+  return steps.every(({ thresholds }) => thresholds.every(({ passed }) => passed)) ? EXIT.ok : EXIT.conditionNotMet;
 }
 
 async function bench(workload: WorkloadName, flags: BenchFlags, io: Io): Promise<number> {
@@ -235,7 +235,7 @@ async function compare(baseline: string, candidate: string, flags: CompareFlags,
   const readRuns = (paths: string) => Promise.all(paths.split(',').map(readRun));
   const comparison = compareRuns(await readRuns(baseline), await readRuns(candidate), options);
   await writeResult(io, flags, comparison, renderComparison(comparison));
-  return comparison.differences.some(({ verdict }) => verdict === 'regression') ? EXIT.notFound : EXIT.ok;
+  return comparison.differences.some(({ verdict }) => verdict === 'regression') ? EXIT.conditionNotMet : EXIT.ok;
 }
 
 async function cleanup(flags: ClientFlags & { readonly prefix: string }, io: Io): Promise<number> {

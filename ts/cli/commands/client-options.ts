@@ -4,7 +4,7 @@ import type { Client } from '../../client/client.js';
 import type { ClientTlsOptions } from '../../tls/options.js';
 import type { CliCommand } from '../command.js';
 import { UsageError } from '../exit.js';
-import type { HttpGetOptions } from '../http-get.js';
+import type { ConnectionOptions } from '../http-get.js';
 import type { Io } from '../io.js';
 import type { Command } from '../libraries/commander.js';
 import { resolveSecret } from '../secrets.js';
@@ -86,7 +86,7 @@ export function resolveToken({ token, tokenFile }: ClientFlags, { environment }:
 }
 
 /** Returns the timeout and the credentials with which a command connects. */
-export function resolveConnection(flags: ClientFlags, io: Io, defaultTimeoutMs?: number): HttpGetOptions {
+export function resolveConnection(flags: ClientFlags, io: Io, defaultTimeoutMs?: number): ConnectionOptions {
   const timeoutMs = resolveTimeout(flags, io, defaultTimeoutMs);
   return { timeoutMs, tls: resolveTls(flags, io), token: resolveToken(flags, io) };
 }
@@ -94,7 +94,7 @@ export function resolveConnection(flags: ClientFlags, io: Io, defaultTimeoutMs?:
 /** Connects a client, runs `action`, and closes the client. */
 export async function withConnection<R>(
   endpoints: readonly string[],
-  options: HttpGetOptions,
+  options: ConnectionOptions,
   action: (client: Client) => Promise<R>,
 ): Promise<R> {
   const { Client } = await import('../../client/client.js');

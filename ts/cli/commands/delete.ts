@@ -71,7 +71,7 @@ async function deleteRange(flags: DeleteFlags, io: Io): Promise<ExitCode> {
   });
 }
 
-async function remove(keyText: string | undefined, flags: DeleteFlags, io: Io): Promise<ExitCode> {
+async function deleteKeys(keyText: string | undefined, flags: DeleteFlags, io: Io): Promise<ExitCode> {
   validateSelection(keyText, flags);
   if (keyText === undefined) return deleteRange(flags, io);
   const key = keyFromArgument(keyText, flags);
@@ -87,5 +87,5 @@ export function addDeleteCommand(program: CliCommand): void {
     .option('--json', 'print JSON')
     .addOption(hexKeyOption('key arguments'))
     .addOption(tupleKeyOption())
-    .run(remove);
+    .run(deleteKeys);
 }

@@ -4,7 +4,7 @@ import type { Diagnosis } from '../../doctor/diagnose.js';
 import { type Highlights, writeHighlighted } from '../colour.js';
 import type { CliCommand } from '../command.js';
 import { EXIT, type ExitCode } from '../exit.js';
-import type { HttpGetOptions } from '../http-get.js';
+import type { ConnectionOptions } from '../http-get.js';
 import { formatTable, type Io } from '../io.js';
 import { probe } from '../probe.js';
 import { addClientCommand, type ClientFlags, resolveConnection, resolveEndpoints } from './client-options.js';
@@ -18,7 +18,7 @@ const HIGHLIGHTS: Highlights = { green: /^ok\b/, yellow: /^WARNING/, red: /^CRIT
 /**
  * Probes the given endpoints, then the other addresses that their statuses list, and diagnoses the merged status.
  */
-async function diagnoseCluster(endpoints: readonly string[], options: HttpGetOptions): Promise<Diagnosis> {
+async function diagnoseCluster(endpoints: readonly string[], options: ConnectionOptions): Promise<Diagnosis> {
   const { diagnose, EMPTY_STATUS } = await import('../../doctor/diagnose.js');
   const probeAll = (addresses: readonly string[]) =>
     Promise.all([...new Set(addresses)].map((address) => probe(address, options)));

@@ -54,7 +54,7 @@ function resolveOutputFile(file: string, { force, resume }: ExportFlags): Output
   return { path, partialPath };
 }
 
-async function writeFile(exporter: Exporter, output: OutputFile, flags: ExportFlags, io: Io): Promise<void> {
+async function exportToFile(exporter: Exporter, output: OutputFile, flags: ExportFlags, io: Io): Promise<void> {
   const keptBytes = flags.resume ? await exporter.resumeFrom(output.partialPath) : 0;
   if (flags.force && !flags.resume) discardPartialFile(output);
   const file = await open(output.partialPath, flags.resume ? 'a' : 'ax', 0o600);
@@ -80,7 +80,7 @@ async function writeFile(exporter: Exporter, output: OutputFile, flags: ExportFl
   await writeResultLine(io, flags, { path: output.path, keys, snapshots }, summary);
 }
 
-function writeStdout(exporter: Exporter, io: Io): Promise<void> {
+function exportToStdout(exporter: Exporter, io: Io): Promise<void> {
   const copy = async (): Promise<void> => {
     for await (const text of exporter.read()) if (!(await write(io.stdout, text))) return;
   };
@@ -95,7 +95,7 @@ async function exportKeys(argument: string | undefined, flags: ExportFlags, io: 
   const prefix = prefixFromOptions(flags);
   const run = (client: Client): Promise<void> => {
     const exporter = new Exporter(client, client.clusterId, prefix);
-    return output === undefined ? writeStdout(exporter, io) : writeFile(exporter, output, flags, io);
+    return output === undefined ? exportToStdout(exporter, io) : exportToFile(exporter, output, flags, io);
   };
   await withClient(flags, io, run, TIMEOUT_MS).catch((error: unknown) => {
     throw explainForbiddenRange(error, flags);

@@ -63,7 +63,7 @@ const formatJsonEntry = (entry: BinaryEntry): string => `${JSON.stringify(entryT
 export async function reportMissingKey(keyText: string, flags: KeyFlags, io: Io): Promise<ExitCode> {
   const hint = !flags.tupleKey && parseTupleKey(keyText) ? '. If it is a tuple, add --tuple-key' : '';
   await write(io.stderr, `eraft: the key ${JSON.stringify(keyText)} does not exist${hint}\n`);
-  return EXIT.notFound;
+  return EXIT.conditionNotMet;
 }
 
 function addReadFlags(command: CliCommand): CliCommand {

@@ -5,12 +5,16 @@ import { decodeHttpError } from '../../proto/http-error.js';
 import type { StopSafety } from '../../proto/replication.js';
 import { describeTlsError } from '../../tls/error-messages.js';
 import { EXIT, type ExitCode } from '../exit.js';
-import type { HttpGetOptions } from '../http-get.js';
+import type { ConnectionOptions } from '../http-get.js';
 import { type Io, writeResult } from '../io.js';
 import { type ClientFlags, explainConnectError, resolveConnection, resolveEndpoints } from './client-options.js';
 import { idArgument } from './number-options.js';
 
-async function fetchVerdict(endpoint: string, id: number, options: HttpGetOptions): Promise<StopSafety | EraftError> {
+async function fetchVerdict(
+  endpoint: string,
+  id: number,
+  options: ConnectionOptions,
+): Promise<StopSafety | EraftError> {
   const { httpGet } = await import('../http-get.js');
   try {
     const { status, body } = await httpGet(endpoint, `/v1/cluster/safe-to-stop?id=${id}`, options);

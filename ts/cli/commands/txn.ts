@@ -49,7 +49,7 @@ async function txn(argument: string | undefined, flags: TxnFlags, io: Io): Promi
       `not changed: when[${index}] is not met${current ? `; the key is at revision ${current.revision}` : ''}`,
   );
   await writeResultLine(io, flags, { ok: false, failed }, lines.join('\n'));
-  return EXIT.notFound;
+  return EXIT.conditionNotMet;
 }
 
 export function addTxnCommand(program: CliCommand): void {

@@ -86,7 +86,7 @@ async function compareAndSwap(keyText: string, value: string | undefined, flags:
   const currentJson = current === undefined ? null : entryToJson(current);
   const text = current === undefined ? 'the key does not exist' : `the key is at revision ${current.revision}`;
   await writeResultLine(io, flags, { ok: false, current: currentJson }, `not changed: ${text}`);
-  return EXIT.notFound;
+  return EXIT.conditionNotMet;
 }
 
 function addWriteFlags(command: CliCommand): CliCommand {
