@@ -51,43 +51,27 @@ function clientCertificateRequest(name: string): CertificateRequest {
   );
 }
 
-/**
- * Issues the certificates and writes them to `flags.dir`.
- *
- * @param createCa - If true, a new CA is created first. If false, the CA in the directory is used.
- */
-async function createCertificates(
-  requests: readonly CertificateRequest[],
-  createCa: boolean,
-  flags: CertFlags,
+/** @throws UsageError if `dir` has a certificate or a key with one of these names. */
+function rejectExistingFiles(dir: string, baseNames: readonly string[], advice: string): void {
+  const existingPath = baseNames.flatMap((baseName) => certAndKeyPaths(dir, baseName)).find((path) => existsSync(path));
+  if (existingPath !== undefined) throw new UsageError(`${existingPath} exists`, 'it may be in use', advice);
+}
+
+/** Writes a new certificate and its key to `dir`, and prints the flags that select them. */
+async function issueAndSave(
+  authority: CertAndKey,
+  request: CertificateRequest,
+  days: number,
+  dir: string,
   io: Io,
 ): Promise<void> {
-  const { dir, force } = flags;
-  const days = integerArgument('--days', flags.days, 1, DAYS_MAX);
-  const baseNames = [...(createCa ? ['ca'] : []), ...requests.map(({ baseName }) => baseName)];
-  const existingPath = baseNames.flatMap((baseName) => certAndKeyPaths(dir, baseName)).find((path) => existsSync(path));
-  if (existingPath !== undefined && force !== true) {
-    const advice = createCa
-      ? 'use eraft cert node to add a certificate, or choose another --dir'
-      : 'to renew it, add --force';
-    throw new UsageError(`${existingPath} exists`, 'it may be in use', advice);
-  }
-  const { createAuthority, issueCertificate } = await import('../certificate-authority.js');
-  const authority = createCa ? await createAuthority() : await loadAuthority(dir);
-  const [caPath, caKeyPath] = certAndKeyPaths(dir, 'ca');
-  if (createCa) await saveCertAndKey(dir, 'ca', authority);
-  for (const request of requests) {
-    const [certPath, keyPath] = certAndKeyPaths(dir, request.baseName);
-    const issued = await issueCertificate(authority, { ...request, days });
-    await assertNoHostsDropped(certPath, issued);
-    await saveCertAndKey(dir, request.baseName, issued);
-    await write(io.stdout, `${request.baseName}: --tls-ca ${caPath} --tls-cert ${certPath} --tls-key ${keyPath}\n`);
-  }
-  if (createCa)
-    await write(
-      io.stdout,
-      `clients: --tls-ca ${caPath}\nDo not copy ${caKeyPath} to the nodes: it can issue certificates for the cluster.\n`,
-    );
+  const { issueCertificate } = await import('../certificate-authority.js');
+  const [caPath] = certAndKeyPaths(dir, 'ca');
+  const [certPath, keyPath] = certAndKeyPaths(dir, request.baseName);
+  const issued = await issueCertificate(authority, { ...request, days });
+  await assertNoHostsDropped(certPath, issued);
+  await saveCertAndKey(dir, request.baseName, issued);
+  await write(io.stdout, `${request.baseName}: --tls-ca ${caPath} --tls-cert ${certPath} --tls-key ${keyPath}\n`);
 }
 
 /**
@@ -141,18 +125,36 @@ async function saveCertAndKey(dir: string, baseName: string, { cert, key }: Cert
   }
 }
 
-function init(hosts: readonly string[], flags: CertFlags, io: Io): Promise<void> {
+async function init(hosts: readonly string[], flags: CertFlags, io: Io): Promise<void> {
   const requests = hosts.map((host, i) => nodeCertificateRequest(i + 1, [host]));
-  return createCertificates(requests, /* createCa */ true, flags, io);
+  const { dir } = flags;
+  const days = integerArgument('--days', flags.days, 1, DAYS_MAX);
+  const baseNames = ['ca', ...requests.map(({ baseName }) => baseName)];
+  rejectExistingFiles(dir, baseNames, 'use eraft cert node to add a certificate, or choose another --dir');
+  const { createAuthority } = await import('../certificate-authority.js');
+  const authority = await createAuthority();
+  await saveCertAndKey(dir, 'ca', authority);
+  for (const request of requests) await issueAndSave(authority, request, days, dir, io);
+  const [caPath, caKeyPath] = certAndKeyPaths(dir, 'ca');
+  const warning = `Do not copy ${caKeyPath} to the nodes: it can issue certificates for the cluster.`;
+  await write(io.stdout, `clients: --tls-ca ${caPath}\n${warning}\n`);
+}
+
+/** Issues a certificate from the CA that `init` created. */
+async function addCertificate(request: CertificateRequest, flags: CertFlags, io: Io): Promise<void> {
+  const { dir, force } = flags;
+  const days = integerArgument('--days', flags.days, 1, DAYS_MAX);
+  if (force !== true) rejectExistingFiles(dir, [request.baseName], 'to renew it, add --force');
+  await issueAndSave(await loadAuthority(dir), request, days, dir, io);
 }
 
 function addNode(id: string, hosts: readonly string[], flags: CertFlags, io: Io): Promise<void> {
   const request = nodeCertificateRequest(idArgument('the node id', id), hosts);
-  return createCertificates([request], /* createCa */ false, flags, io);
+  return addCertificate(request, flags, io);
 }
 
 function addClient(name: string, flags: CertFlags, io: Io): Promise<void> {
-  return createCertificates([clientCertificateRequest(name)], /* createCa */ false, flags, io);
+  return addCertificate(clientCertificateRequest(name), flags, io);
 }
 
 export function addCertCommand(program: CliCommand): void {
