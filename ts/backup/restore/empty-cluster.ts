@@ -3,7 +3,7 @@ import { randomInt } from 'node:crypto';
 import { setTimeout as delay } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { formatCount } from '../../base/format.js';
-import { CLUSTER_CHANGE_TIMEOUT_MS } from '../../cli/progress.js';
+import { CLUSTER_CHANGE_TIMEOUT_MS } from '../../cli/cluster-change.js';
 import type { Client } from '../../client/client.js';
 import { decodeUserTable, type StoredUser } from '../../kv/auth/user-table.js';
 import { tokenIdFromHash } from '../../proto/users.js';

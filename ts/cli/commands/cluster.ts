@@ -12,7 +12,7 @@ import { DIR_FLAGS } from '../config/options.js';
 import { type ExitCode, invalidValue } from '../exit.js';
 import { type Io, write } from '../io.js';
 import { Argument } from '../libraries/commander.js';
-import { runClusterChange } from '../progress.js';
+import { runClusterChange } from '../cluster-change.js';
 import { addClientFlags, type ChangeFlags, DEFAULT_TIMEOUT_MS, FORCE_FLAG } from './client-options.js';
 import { integerArgument, oddCountArgument, typedArgument } from './number-options.js';
 import { formatConfiguration } from './shard.js';

@@ -1,9 +1,9 @@
 // `eraft node`: lists and changes the members of the cluster. Roles and leadership refer to the meta group.
 import type { NodeInfo } from '../../client/admin/cluster.js';
 import type { Client } from '../../client/client.js';
+import { CLUSTER_CHANGE_TIMEOUT_MS, runClusterChange } from '../cluster-change.js';
 import type { CliCommand } from '../command.js';
 import { formatTable, write, writeResult } from '../io.js';
-import { CLUSTER_CHANGE_TIMEOUT_MS, runClusterChange } from '../progress.js';
 import { addClientCommand, type ChangeFlags, DEFAULT_TIMEOUT_MS, FORCE_FLAG } from './client-options.js';
 import { idArgument, oddCountArgument } from './number-options.js';
 import { safeToStop } from './safe-to-stop.js';

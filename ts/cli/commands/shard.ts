@@ -4,9 +4,9 @@
 import type { Configuration, ShardInfo } from '../../client/admin/cluster.js';
 import { configurationJson } from '../../client/admin/placement.js';
 import type { Client } from '../../client/client.js';
+import { CLUSTER_CHANGE_TIMEOUT_MS, runClusterChange } from '../cluster-change.js';
 import type { CliCommand } from '../command.js';
 import { write, writeResult } from '../io.js';
-import { CLUSTER_CHANGE_TIMEOUT_MS, runClusterChange } from '../progress.js';
 import { formatShardTable } from '../shard-table.js';
 import { addRebuildCommand } from './check.js';
 import { addClientCommand, type ClientFlags, DEFAULT_TIMEOUT_MS, FORCE_FLAG } from './client-options.js';
