@@ -1,9 +1,9 @@
 // `eraft backup` downloads a copy of all data, which consists of one snapshot for each Raft group.
 import { EraftError } from '../../base/errors.js';
 import { formatCount } from '../../base/format.js';
+import { backupTotals, warnOfUnconfirmedUsers } from '../../cli/backup-summary.js';
 import type { CliCommand } from '../../cli/command.js';
 import { addClientFlags, type ChangeFlags, withClient } from '../../cli/commands/client-options.js';
-import { backupTotals, warnOfUnconfirmedUsers } from '../../cli/commands/inspect.js';
 import { type Io, write } from '../../cli/io.js';
 import { commitPartialFile, discardPartialFile } from '../../cli/partial-file.js';
 import type { Client } from '../../client/client.js';

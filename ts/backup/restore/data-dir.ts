@@ -5,7 +5,7 @@ import { EraftError, reworded } from '../../base/errors.js';
 import { checkBuildNotTooOld, type FeatureLevel, toBuildInfo } from '../../base/feature-level.js';
 import { formatBytes, formatCount } from '../../base/format.js';
 import { BUILD } from '../../base/version.js';
-import { backupTotals } from '../../cli/commands/inspect.js';
+import { backupTotals } from '../../cli/backup-summary.js';
 import { loadSettings } from '../../cli/config/load.js';
 import type { Peers } from '../../cli/config/option-types.js';
 import { OPTIONS } from '../../cli/config/options.js';

@@ -5,7 +5,7 @@ import { basename, join } from 'node:path';
 import type { Readable } from 'node:stream';
 import { EraftError, reworded } from '../../base/errors.js';
 import { formatBytes, formatDuration, formatTime } from '../../base/format.js';
-import { hasUnconfirmedUsers } from '../../cli/commands/inspect.js';
+import { hasUnconfirmedUsers } from '../../cli/backup-summary.js';
 import { UsageError } from '../../cli/exit.js';
 import { type Io, resolveRealPath, write } from '../../cli/io.js';
 import { withStatusLine } from '../../cli/progress.js';

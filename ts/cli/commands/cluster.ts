@@ -1,21 +1,12 @@
-// `eraft cluster` runs a local development cluster under one supervisor, as `npm start` does. `eraft cluster set`
-// changes a setting of any running cluster.
+// `eraft cluster` runs a local development cluster under one supervisor, as `npm start` does.
 
-import type { Client } from '../../client/client.js';
-import { formatSplitLimits } from '../../doctor/shard-messages.js';
-import { COST_BUDGET_MAX, COST_BUDGET_MIN, type CostBudgets, formatCostBudgets } from '../../proto/cost-budgets.js';
-import { CLOCK_ASSUMPTION, formatReadLease, READ_LEASE_RANGE } from '../../proto/read-lease-setting.js';
-import { isSplitLimit, SPLIT_LIMITS_MIN, type SplitLimits } from '../../proto/splitting.js';
 import type { CliCommand } from '../command.js';
-import { bytes, integer, logLevel as logLevelType, type OptionType, readLease } from '../config/option-types.js';
+import { bytes, logLevel as logLevelType, readLease } from '../config/option-types.js';
 import { DIR_FLAGS } from '../config/options.js';
-import { type ExitCode, invalidValue } from '../exit.js';
-import { type Io, write } from '../io.js';
-import { Argument } from '../libraries/commander.js';
-import { runClusterChange } from '../cluster-change.js';
-import { addClientFlags, type ChangeFlags, DEFAULT_TIMEOUT_MS, FORCE_FLAG } from './client-options.js';
-import { integerArgument, oddCountArgument, typedArgument } from './number-options.js';
-import { formatConfiguration } from './shard.js';
+import type { ExitCode } from '../exit.js';
+import type { Io } from '../io.js';
+import { addSetCommand, READ_LEASE_HELP } from './cluster-set.js';
+import { integerArgument, typedArgument } from './number-options.js';
 
 interface ClusterFlags {
   readonly nodes?: string;
@@ -32,6 +23,7 @@ interface ClusterFlags {
 /** The largest local cluster that can be started. */
 const NODES_MAX = 10;
 const SHARDS_MAX = 1_000;
+const PORT_MAX = 65_535;
 
 async function cluster(flags: ClusterFlags, io: Io): Promise<ExitCode> {
   const clientPortBase = parsePortBase('--client-port-base', flags.clientPortBase);
@@ -50,79 +42,10 @@ async function cluster(flags: ClusterFlags, io: Io): Promise<ExitCode> {
   return runCluster({ dataDir: flags.dir, nodes, shards, ...ports, readLeaseMs, memoryBytes, logLevel }, io);
 }
 
+/** Leaves a port for each further node above the base. */
 function parsePortBase(name: string, value: string): number {
-  return integerArgument(name, value, 0, 65_536 - NODES_MAX);
+  return integerArgument(name, value, 0, PORT_MAX - (NODES_MAX - 1));
 }
-
-/**
- * Parses the value of a setting. The returned function applies it to the cluster, and resolves with the text to print.
- */
-type SettingParser = (value: string, io: Io, force?: boolean) => (client: Client) => Promise<string>;
-
-/** Returns the parser for a split limit. The value `off` removes the limit. */
-function splitLimitSetting(
-  dimension: keyof SplitLimits,
-  optionType: OptionType<number>,
-  advice: string,
-): SettingParser {
-  const parseLimit = (value: string): number => {
-    const limit = typedArgument(`split-${dimension}`, value, optionType, advice);
-    if (isSplitLimit(limit)) return limit;
-    throw invalidValue(`split-${dimension}`, value, 'it is too large', advice);
-  };
-  return (value) => {
-    const limits = { [dimension]: value === 'off' ? null : parseLimit(value) };
-    return async ({ cluster }) => `${formatSplitLimits(await cluster.setSplitLimits(limits))}\n`;
-  };
-}
-
-function costBudgetSetting(name: string, users: keyof CostBudgets): SettingParser {
-  const advice = 'specify a size from 16MiB to 4GiB';
-  return (value) => {
-    const budget = typedArgument(name, value, bytes(COST_BUDGET_MIN), advice);
-    if (budget > COST_BUDGET_MAX) throw invalidValue(name, value, 'it is too large', advice);
-    return async ({ cluster }) => `${formatCostBudgets(await cluster.setCostBudgets({ [users]: budget }))}\n`;
-  };
-}
-
-/** The cluster-wide settings, by their names in `eraft cluster set`. */
-const SETTINGS = {
-  replicas: (value, io, force) => {
-    const count = oddCountArgument('replicas', value);
-    return async ({ cluster }) => {
-      const configuration = await cluster.setReplicas(count, { force });
-      await write(
-        io.stderr,
-        'eraft: shards are being rebalanced, except those that were placed manually; run eraft status to follow the progress\n',
-      );
-      return formatConfiguration(configuration, /* isCurrent */ true);
-    };
-  },
-  'split-size': splitLimitSetting('size', bytes(SPLIT_LIMITS_MIN.size), 'specify a size, such as 8GiB, or off'),
-  'split-load': splitLimitSetting(
-    'load',
-    integer(SPLIT_LIMITS_MIN.load),
-    'specify operations per second, such as 50000, or off',
-  ),
-  'cost-budget': costBudgetSetting('cost-budget', 'unrestricted'),
-  'restricted-cost-budget': costBudgetSetting('restricted-cost-budget', 'restricted'),
-  'read-lease-ms': (value, io) => {
-    const ms = typedArgument('read-lease-ms', value, readLease) || null;
-    return async ({ cluster }) => {
-      await cluster.setReadLease(ms);
-      if (ms !== null) await write(io.stderr, `eraft: ${CLOCK_ASSUMPTION}\n`);
-      return `${formatReadLease(ms)}\n`;
-    };
-  },
-} satisfies Record<string, SettingParser>;
-
-async function set(setting: keyof typeof SETTINGS, value: string, flags: ChangeFlags, io: Io): Promise<void> {
-  const change = SETTINGS[setting](value, io, flags.force);
-  await write(io.stdout, await runClusterChange(flags, io, change, DEFAULT_TIMEOUT_MS));
-}
-
-const READ_LEASE_HELP = `duration of read leases, ${READ_LEASE_RANGE}, or off. ${CLOCK_ASSUMPTION}`;
-const SETTINGS_HELP = `the setting to change. replicas: the number of replicas of each shard; split-size, split-load: the size in bytes, or the operations per second, above which a shard splits automatically, or off; cost-budget, restricted-cost-budget: the work in bytes that one Redis request of an administrator, or of another user, may do; read-lease-ms: the ${READ_LEASE_HELP}`;
 
 export function addClusterCommand(program: CliCommand): void {
   const { environment } = program.context.io;
@@ -146,10 +69,5 @@ export function addClusterCommand(program: CliCommand): void {
     .option('--read-lease-ms <ms>', `initial ${READ_LEASE_HELP}`)
     .option(`--log-level ${logLevelType.placeholder}`, 'the lowest level that is logged', 'warn')
     .run(cluster);
-  addClientFlags(command.command('set'))
-    .addArgument(new Argument('<setting>', SETTINGS_HELP).choices(Object.keys(SETTINGS)))
-    .argument('<value>')
-    .option(...FORCE_FLAG)
-    .description('change a setting of a running cluster')
-    .run(set);
+  addSetCommand(command);
 }

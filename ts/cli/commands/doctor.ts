@@ -6,9 +6,8 @@ import type { CliCommand } from '../command.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import type { ConnectionOptions } from '../http-get.js';
 import { formatTable, type Io } from '../io.js';
-import { probe } from '../probe.js';
+import { mergeStatuses, probe } from '../probe.js';
 import { addClientCommand, type ClientFlags, resolveConnection, resolveEndpoints } from './client-options.js';
-import { mergeStatuses } from './status.js';
 
 /** The maximum number of addresses to probe in addition to the endpoints that the user gave. */
 const DISCOVERED_NODES_MAX = 256;

@@ -11,8 +11,9 @@ import type {
   InspectedStoreGroup,
   InspectionResult,
 } from '../../storage/offline-tools.js';
+import { backupTotals, warnOfUnconfirmedUsers } from '../backup-summary.js';
 import type { CliCommand } from '../command.js';
-import { type Io, resolveRealPath, write, writeResult } from '../io.js';
+import { type Io, resolveRealPath, writeResult } from '../io.js';
 import { formatStartKey } from '../shard-table.js';
 
 type Field = readonly [name: string, value: string | number];
@@ -34,33 +35,6 @@ function confFields(confHex: string | undefined): Field[] {
     ['members', conf === undefined ? 'not recorded' : members.join(', ')],
     ['feature level', conf?.level.number ?? 'not recorded'],
   ];
-}
-
-/**
- * Sums the snapshots of a backup. `count` is the number of shards, and `revision` is the highest of any shard. `count`
- * and `keys` exclude a meta group that holds only metadata (`system`).
- */
-export function backupTotals(
-  snapshots: readonly InspectedSnapshot[],
-): Record<'count' | 'keys' | 'bytes' | 'revision', number> {
-  const sum = (select: (snapshot: InspectedSnapshot) => number): number =>
-    snapshots.reduce((total, snapshot) => total + select(snapshot), 0);
-  const revision = Math.max(...snapshots.map((snapshot) => snapshot.revision));
-  const count = snapshots.filter(({ system }) => !system).length;
-  return { count, keys: sum(({ keys, system }) => (system ? 0 : keys)), bytes: sum(({ bytes }) => bytes), revision };
-}
-
-/** Returns whether the meta group, which holds the users, was copied at another time than the shards. */
-export function hasUnconfirmedUsers([first, second]: readonly InspectedSnapshot[]): boolean {
-  return first?.system === true && second !== undefined && first.createdAtMs !== second.createdAtMs;
-}
-
-export async function warnOfUnconfirmedUsers(snapshots: readonly InspectedSnapshot[], io: Io): Promise<void> {
-  if (!hasUnconfirmedUsers(snapshots)) return;
-  await write(
-    io.stderr,
-    'eraft: warning: the meta group had no leader during this backup. Its keys are complete, but its users and idempotency keys may be older or newer than them. Restoring those needs --allow-outdated-users\n',
-  );
 }
 
 /** Describes the shard's key range. Returns no fields if the shard covers the whole key space. */

@@ -17,7 +17,7 @@ import { type Highlights, writeError, writeHighlighted } from '../colour.js';
 import type { CliCommand } from '../command.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import { formatTable, type Io, write } from '../io.js';
-import { probe } from '../probe.js';
+import { mergeStatuses, probe } from '../probe.js';
 import { formatShardTable, hasLostQuorum } from '../shard-table.js';
 import {
   addClientCommand,
@@ -196,30 +196,6 @@ async function fetchStatusOverHttp(flags: ClientFlags, io: Io): Promise<ClusterS
   if (clusters.size > 1)
     await write(io.stderr, `eraft: these endpoints belong to ${clusters.size} clusters: ${[...clusters].join(', ')}\n`);
   return mergeStatuses(statuses);
-}
-
-/**
- * Scores how informative a status is. Knowing a leader counts most, then having a cluster id, then the number of
- * reachable nodes.
- */
-function statusScore({ leader, clusterId, nodes }: ClusterStatus): number {
-  const rank = (leader === null ? 0 : 2) + (clusterId === null ? 0 : 1);
-  return rank * (nodes.length + 1) + nodes.filter(({ reachable }) => reachable).length;
-}
-
-/**
- * Returns the most informative status. A node that is unreachable in it is filled in from the other statuses, because
- * that node may have responded directly.
- */
-export function mergeStatuses(statuses: readonly ClusterStatus[]): ClusterStatus | undefined {
-  const [best] = [...statuses].sort((a, b) => statusScore(b) - statusScore(a));
-  if (best === undefined) return undefined;
-  const sameCluster = statuses.filter(({ clusterId }) => clusterId === best.clusterId || clusterId === null);
-  const reachableNodes = sameCluster.flatMap(({ nodes }) => nodes).filter(({ reachable }) => reachable);
-  const nodes = best.nodes.map((node) =>
-    node.reachable ? node : (reachableNodes.find(({ id }) => id === node.id) ?? node),
-  );
-  return { ...best, nodes };
 }
 
 /** Says which part of the cluster cannot serve requests. Returns undefined if every group has a quorum and a leader. */
