@@ -1,5 +1,5 @@
 // Runs a local development cluster: starts one process per node, supervises them, and stops them together.
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { mkdirSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { EraftError } from '../../base/errors.js';
@@ -11,7 +11,7 @@ import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { escapeForTerminal, type Io, write } from '../io.js';
 import { openLogWriter } from '../log-writer.js';
 import { stopSignals } from '../signals.js';
-import { findFreePorts } from './ports.js';
+import { findFreePorts, readPorts, savePorts } from './ports.js';
 import { splitStore } from './split.js';
 import { type NodePlan, SupervisedNode, type SupervisorEvents } from './supervised-node.js';
 
@@ -156,24 +156,6 @@ function resolveNodeCount(options: LocalClusterOptions, existingCount: number | 
     );
   }
   return nodes;
-}
-
-/** Stores the ports that the system chose, so that the nodes keep their addresses after a restart. */
-const PORTS_FILE = 'ports.json';
-
-function readPorts(dataDir: string): { client: number[]; peer: number[]; redis?: number[] } | undefined {
-  try {
-    return JSON.parse(readFileSync(join(dataDir, PORTS_FILE), 'utf8'));
-  } catch {
-    return undefined; // first start: the file does not exist yet
-  }
-}
-
-/** Called only after the nodes have started, which shows that the ports are usable. */
-function savePorts(dataDir: string, plans: readonly NodePlan[]): void {
-  const ports = { client: plans.map(({ clientPort }) => clientPort), peer: plans.map(({ peerPort }) => peerPort) };
-  const redis = plans[0]?.redisPort && plans.map(({ redisPort }) => redisPort);
-  writeFileSync(join(dataDir, PORTS_FILE), `${JSON.stringify({ ...ports, redis })}\n`);
 }
 
 /** Polls until a leader is known, and prints a notice if that takes long. Returns undefined if cancelled. */

@@ -1,12 +1,11 @@
 // Merges flags, environment variables, the configuration file and defaults, in that order of precedence, and records
-// the source of each value.
-import { readFileSync } from 'node:fs';
+// the source of each value. It also detects misnamed variables, and formats the result for `--print-config`.
+
 import { closestMatch } from '../../base/closest-match.js';
-import { errorMessage } from '../../base/errors.js';
 import { defaultMemoryBytes } from '../../base/memory-budget.js';
 import { UsageError } from '../exit.js';
 import { formatTable } from '../io.js';
-import { parse as parseToml, TomlError } from '../libraries/smol-toml.js';
+import { readConfigFile } from './file.js';
 import { type OptionValue, secret } from './option-types.js';
 import { environmentVariableName, flagName, OPTIONS, RENAMED_OPTIONS, type ServeOption } from './options.js';
 
@@ -42,12 +41,13 @@ export function loadSettings({ flags, environment, file }: SettingSources, optio
     if (environment[variable] !== undefined)
       return parseSetting(option, environment[variable], `environment ${variable}`);
     if (name in fileValues) return parseSetting(option, fileValues[name], `file ${file}`);
+    // The default memory budget depends on the machine, so it is not in `OPTIONS`.
     return { option, value: name === 'memoryBytes' ? defaultMemoryBytes() : option.default, source: 'default' };
   };
   return new Map(options.map((option) => [option.name, load(option)]));
 }
 
-/** Other unknown variables cause only a warning, but ignoring these would start a node without their settings. */
+/** A former name is an error, and not only a warning, because a node would otherwise start without that setting. */
 export function rejectRenamedVariables(environment: SettingSources['environment']): void {
   for (const [former, name] of RENAMED_OPTIONS) {
     const variable = environmentVariableName(former);
@@ -76,84 +76,7 @@ function parseSetting(option: ServeOption, rawValue: unknown, source: string): S
   }
 }
 
-function readConfigFile(path: string): Record<string, unknown> {
-  let text: string;
-  try {
-    text = readFileSync(path, 'utf8');
-  } catch (error) {
-    throw new UsageError(
-      `cannot read the configuration file ${path}`,
-      firstLineOfError(error),
-      'specify a readable file with --config',
-    );
-  }
-  const format = path.endsWith('.json') ? 'JSON' : 'TOML';
-  let content: unknown;
-  try {
-    content = format === 'JSON' ? JSON.parse(text.replace(/^\ufeff/, '')) : parseToml(text);
-  } catch (error) {
-    throw new UsageError(
-      `the configuration file ${path} is not valid ${format}${error instanceof TomlError ? ` in line ${error.line}` : ''}`,
-      // Strip the excerpt that JSON.parse quotes from the file, because it may contain a token.
-      firstLineOfError(error).replace(/, (\.{3})?".*/, ''),
-      'correct the file and save it as UTF-8; a file that ends in .json is parsed as JSON, any other as TOML',
-    );
-  }
-  if (typeof content !== 'object' || content === null || Array.isArray(content)) {
-    throw new UsageError(
-      `the configuration file ${path} has the wrong structure`,
-      `it must be a table, not ${Array.isArray(content) ? 'a list' : 'a single value'}`,
-      'see docs/reference/configuration.md',
-    );
-  }
-  const names = OPTIONS.map((option) => option.name);
-  for (const key of Object.keys(content)) {
-    if (names.includes(key)) continue;
-    throw new UsageError(
-      `unknown option ${JSON.stringify(key)} in ${path}`,
-      'eraft has no such option',
-      unknownOptionAdvice(key, (content as Record<string, unknown>)[key], names),
-    );
-  }
-  for (const section of SECTIONS) checkSection(path, section, content as Record<string, unknown>, names);
-  return content as Record<string, unknown>;
-}
-
-function unknownOptionAdvice(key: string, value: unknown, names: readonly string[]): string {
-  const nestedKeys = typeof value === 'object' && value !== null ? Object.keys(value) : [];
-  if (nestedKeys.some((name) => names.includes(name))) {
-    return `move ${nestedKeys.join(', ')} to the top level: the only sections of the file are ${SECTIONS.map((name) => `[${name}]`).join(', ')}`;
-  }
-  const suggestion = closestMatch(RENAMED_OPTIONS.get(key) ?? key, names);
-  return suggestion === undefined
-    ? 'see docs/reference/configuration.md for all options'
-    : `did you mean ${suggestion}?`;
-}
-
-/** The options whose values are tables. */
-const SECTIONS = ['peers', 'labels', 'tuning'];
-
-/**
- * Detects top-level options that were written below a TOML header such as `[peers]`, and so became part of that
- * section.
- */
-function checkSection(path: string, section: string, content: Record<string, unknown>, names: readonly string[]): void {
-  const table = content[section];
-  if (typeof table !== 'object' || table === null) return;
-  const misplaced = Object.keys(table).filter((name) => names.includes(name));
-  if (misplaced.length === 0) return;
-  throw new UsageError(
-    `${misplaced.join(', ')} in ${path} is part of [${section}]`,
-    'a TOML section extends to the next section header or to the end of the file',
-    `move ${misplaced.join(', ')} above the line [${section}]`,
-  );
-}
-
-function firstLineOfError(error: unknown): string {
-  return errorMessage(error).split('\n')[0] ?? '';
-}
-
-/** Valid `ERAFT_*` variables that are not in `OPTIONS`. The last three are used by eraft's tests. */
+/** Valid `ERAFT_*` variables that are not in `OPTIONS`. */
 const NON_SERVE_VARIABLES = [
   'ERAFT_ENDPOINTS',
   'ERAFT_TIMEOUT_MS',
@@ -163,6 +86,7 @@ const NON_SERVE_VARIABLES = [
   'ERAFT_TOKEN_FILE',
   'ERAFT_SOURCE_PASSWORD',
   'ERAFT_UWS_MODULE',
+  // For eraft's own tests:
   'ERAFT_DEBUG_ASSERTIONS',
   'ERAFT_SEED',
   'ERAFT_SOAK',
