@@ -32,6 +32,9 @@ export function escapeControls(text: string, allowed = ''): string {
   );
 }
 
+/** Replaces control characters with spaces, so that untrusted text cannot forge a line or command a terminal. */
+export const blankOutControls = (line: string): string => line.replaceAll(/\p{Cc}/gu, ' ');
+
 /**
  * Escapes `text` if `stream` is a terminal, so that stored or remote text cannot control it. Newlines and tabs are
  * kept.

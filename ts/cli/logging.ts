@@ -3,7 +3,7 @@
 
 import { systemClock } from '../base/clock.js';
 import { AUDIT_MESSAGE, createLogger, type Logger, type LogLevel, SILENT_LOGGER } from '../base/logger.js';
-import { escapeControls } from './io.js';
+import { blankOutControls, escapeControls } from './io.js';
 import { pino } from './libraries/pino.js';
 import { LogRateLimiter, REPEATS_MAX } from './log-rate-limiter.js';
 import { openLogWriter } from './log-writer.js';
@@ -75,9 +75,9 @@ function createJsonFormatter(context: LogContext): LineFormatter {
  * forge log lines or inject terminal escape sequences.
  */
 const formatTextLine: LineFormatter = (level, message, fields) => {
-  const time = new Date().toISOString().slice(11, 23);
+  const time = new Date().toISOString().slice(11, 23); // HH:mm:ss.sss
   const { node: _, ...otherFields } = serializeFields(fields);
-  return `${time} ${level.padEnd(5)} ${escapeControls((message + formatFields(otherFields)).replaceAll(/\p{Cc}/gu, ' '))}\n`;
+  return `${time} ${level.padEnd(5)} ${escapeControls(blankOutControls(message + formatFields(otherFields)))}\n`;
 };
 
 /** Converts Error values to strings, because `JSON.stringify` omits their messages. */

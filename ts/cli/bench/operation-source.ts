@@ -3,13 +3,15 @@ import { seededRandom } from '../../base/random.js';
 import type { KeyValue, ReadOptions } from '../../client/key-value.js';
 import type { Operations } from './generator.js';
 import { KeyBuffer, keyIndexGenerator, keyNumbering, scramble } from './keys.js';
-import { type BenchPlan, type OperationKind, type OperationMix, operationMix } from './plan.js';
+import { type BenchPlan, needsKeysPerThread, type OperationKind, type OperationMix, operationMix } from './plan.js';
 import type { Recorder } from './tally.js';
 import { valueGenerator } from './values.js';
 import { Watchers } from './watchers.js';
 
 /** As in YCSB workload E, the length of a scan is uniform between 1 and this number of keys. */
 const SCAN_LENGTH_MAX = 100;
+/** The common key of the transactions that `--contention` selects. */
+const CONTENDED_KEY_INDEX = 0;
 
 /** The work of one generator thread. */
 export interface Assignment {
@@ -20,7 +22,7 @@ export interface Assignment {
   readonly prefixes: readonly Uint8Array[];
 }
 
-/** Divides `total` items evenly among the threads, and returns the part of one. */
+/** Divides `total` items evenly among the threads, and returns the items of the assignment's thread. */
 export function shareOf(total: number, { plan, thread }: Assignment): { start: number; count: number } {
   const start = Math.floor((total * thread) / plan.threads);
   return { start, count: Math.floor((total * (thread + 1)) / plan.threads) - start };
@@ -55,10 +57,9 @@ export class OperationSource implements Operations {
     this.#random = seededRandom(seed);
     this.#nextInsertIndex = plan.keys;
     this.#readableCount = plan.keys;
-    // Threads that shared their keys would repeat each other's sequence, or receive each other's watch events.
-    const isPartitioned = plan.distribution === 'sequential' || plan.workload === 'watch';
-    const { start, count } = isPartitioned ? shareOf(plan.keys, assignment) : { start: 0, count: plan.keys };
-    const currentCount = isPartitioned ? undefined : () => this.#readableCount;
+    const hasOwnKeys = needsKeysPerThread(plan);
+    const { start, count } = hasOwnKeys ? shareOf(plan.keys, assignment) : { start: 0, count: plan.keys };
+    const currentCount = hasOwnKeys ? undefined : () => this.#readableCount;
     const nextOffset = keyIndexGenerator(plan.distribution, count, this.#random, currentCount);
     this.#nextIndex = () => start + nextOffset();
     this.#keyNumber = keyNumbering(plan.workload);
@@ -162,7 +163,7 @@ export class OperationSource implements Operations {
   async #transaction(client: KeyValue): Promise<void> {
     const { txnKeys, contentionPercent } = this.#assignment.plan;
     const indexes = Array.from({ length: txnKeys }, this.#nextIndex);
-    if (this.#random() * 100 < contentionPercent) indexes[0] = 0;
+    if (this.#random() * 100 < contentionPercent) indexes[0] = CONTENDED_KEY_INDEX;
     const keys = indexes.map((index) => this.#key(index).slice());
     let attempts = 0;
     const entries = await client.transaction(async (transaction) => {

@@ -1,4 +1,4 @@
-// The validated options of `eraft bench`.
+// The workloads and the validated options of `eraft bench`.
 
 export type OperationKind = 'put' | 'get' | 'insert' | 'scan' | 'read-modify-write' | 'txn';
 
@@ -40,10 +40,19 @@ export function operationMix({ workload, readPercent }: BenchPlan): OperationMix
   return { read: 'get', write, readPercent: { put: 0, get: 100, mixed: readPercent, txn: 0, watch: 0 }[workload] };
 }
 
+/** The `watch` workload reports the delay of its events as if they were operations of this kind. */
+export const DELIVERY_KIND = 'delivery';
+/** The `watch` workload stores the id of each write in this many leading bytes of the value. */
+export const WRITE_ID_BYTES = Float64Array.BYTES_PER_ELEMENT;
+
+/** Threads that shared their keys would repeat each other's sequence, or receive each other's watch events. */
+export const needsKeysPerThread = ({ distribution, workload }: BenchPlan): boolean =>
+  distribution === 'sequential' || workload === 'watch';
+
 /** Returns the kinds whose latencies a run reports. */
 export function kindsOf(plan: BenchPlan): string[] {
   const { read, write, readPercent } = operationMix(plan);
-  const kinds = [readPercent > 0 && read, readPercent < 100 && write, plan.workload === 'watch' && 'delivery'];
+  const kinds = [readPercent > 0 && read, readPercent < 100 && write, plan.workload === 'watch' && DELIVERY_KIND];
   return kinds.filter((kind) => kind !== false);
 }
 
@@ -83,7 +92,7 @@ export interface BenchPlan {
   readonly readPercent: number;
   /** The number of keys that each transaction of the `txn` workload reads and writes. */
   readonly txnKeys: number;
-  /** The percentage of those transactions that include the same key. */
+  /** The percentage of the transactions of the `txn` workload that include one common key. */
   readonly contentionPercent: number;
   /** The number of watches that receive each write of the `watch` workload. */
   readonly watchers: number;

@@ -2,9 +2,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { EraftError } from '../../base/errors.js';
 import type { Change, KeyValue } from '../../client/key-value.js';
+import { DELIVERY_KIND, WRITE_ID_BYTES } from './plan.js';
 import { errorCodeOf, type Recorder } from './tally.js';
 
-const KIND = 'delivery';
 const DRAIN_CHECK_INTERVAL_MS = 2;
 
 interface WatchedRange {
@@ -15,7 +15,6 @@ interface WatchedRange {
 /** The writes whose events one watcher has not received yet, by their id. */
 type Undelivered = Map<number, { readonly sentMs: number; isAcknowledged: boolean }>;
 
-/** A write's id is stored in the first eight bytes of its value. */
 const viewOf = (value: Uint8Array): DataView => new DataView(value.buffer, value.byteOffset, value.length);
 
 export class Watchers {
@@ -47,6 +46,7 @@ export class Watchers {
     await Promise.all(starts);
   }
 
+  /** Overwrites the start of `value` with the write's id, by which the watchers recognize its event. */
   async put(client: KeyValue, key: Uint8Array, value: Uint8Array): Promise<void> {
     const id = this.#nextId++;
     const write = { sentMs: performance.now(), isAcknowledged: false };
@@ -68,7 +68,7 @@ export class Watchers {
     const deadlineMs = performance.now() + timeoutMs;
     const awaited = () => [...this.#watchers].flatMap((each) => [...each.values()].filter((w) => w.isAcknowledged));
     while (performance.now() < deadlineMs && awaited().length > 0) await sleep(DRAIN_CHECK_INTERVAL_MS);
-    for (const _ of awaited()) this.#recorder.recordFailure(KIND, 'WATCH_EVENT_LOST');
+    for (const _ of awaited()) this.#recorder.recordFailure(DELIVERY_KIND, 'WATCH_EVENT_LOST');
     this.#watchers.clear();
     this.#stopped.abort();
   }
@@ -82,19 +82,19 @@ export class Watchers {
           if ('key' in change && change.key.length === range.gte.length) this.#onChange(change, undelivered);
       }
     } catch (error) {
-      if (this.#watchers.delete(undelivered)) this.#recorder.recordFailure(KIND, errorCodeOf(error));
+      if (this.#watchers.delete(undelivered)) this.#recorder.recordFailure(DELIVERY_KIND, errorCodeOf(error));
     }
     this.#watchers.delete(undelivered); // A watch also ends when its client is closed.
     onStart(); // `start` must not wait for a watch that ended before its first batch.
   }
 
   #onChange(change: Change<Uint8Array, Uint8Array>, undelivered: Undelivered): void {
-    if (change.type !== 'put' || change.value.length < Float64Array.BYTES_PER_ELEMENT) return;
+    if (change.type !== 'put' || change.value.length < WRITE_ID_BYTES) return;
     const id = viewOf(change.value).getFloat64(0);
     const write = undelivered.get(id);
-    if (write !== undefined) this.#recorder.recordDelay(KIND, performance.now() - write.sentMs);
+    if (write !== undefined) this.#recorder.recordDelay(DELIVERY_KIND, performance.now() - write.sentMs);
     else if (Number.isInteger(id) && id >= this.#firstId && id < this.#nextId)
-      this.#recorder.recordFailure(KIND, 'WATCH_EVENT_DUPLICATED');
+      this.#recorder.recordFailure(DELIVERY_KIND, 'WATCH_EVENT_DUPLICATED');
     undelivered.delete(id);
   }
 }

@@ -9,6 +9,8 @@ import {
   type Distribution,
   isYcsb,
   kindsOf,
+  needsKeysPerThread,
+  WRITE_ID_BYTES,
   type Sweep,
   WORKLOADS,
   type WorkloadName,
@@ -106,7 +108,8 @@ function keyCountFromOptions({ keys, dataSize }: BenchFlags, entryBytes: number)
   throw invalidValue('--data-size', dataSize, `it needs more than ${KEYS_MAX} keys`, 'raise --value-size');
 }
 
-function validateKeys({ workload, keys, keyBytes, threads, distribution, txnKeys }: BenchPlan): void {
+function validateKeys(plan: BenchPlan): void {
+  const { workload, keys, keyBytes, threads, txnKeys } = plan;
   // The number in a YCSB key is a 32-bit hash.
   const keyBytesMin = String(isYcsb(workload) ? UINT32_MAX : keys - 1).length;
   if (keyBytes < keyBytesMin) {
@@ -123,7 +126,7 @@ function validateKeys({ workload, keys, keyBytes, threads, distribution, txnKeys
       `it exceeds the number of keys, ${keys}`,
       'raise --keys or lower --txn-keys',
     );
-  if (keys < threads && (workload === 'watch' || distribution === 'sequential'))
+  if (keys < threads && needsKeysPerThread(plan))
     throw invalidValue('--keys', keys, 'each thread needs its own keys', 'raise --keys or lower --threads');
 }
 
@@ -136,8 +139,7 @@ function benchPlanFromOptions(workload: WorkloadName, flags: BenchFlags, io: Io)
   const threads = integerArgument('--threads', flags.threads, 1, 256);
   const prefix = prefixArgument(flags.prefix);
   const keyBytes = integerArgument('--key-size', flags.keySize, 1, LIMITS.keyBytesMax - Buffer.byteLength(prefix));
-  // The watch workload identifies each write by eight bytes of its value.
-  const valueBytesMin = workload === 'watch' ? 8 : 0;
+  const valueBytesMin = workload === 'watch' ? WRITE_ID_BYTES : 0;
   const valueSize = flags.valueSize ?? defaults.valueSize;
   const valueBytes = integerArgument('--value-size', valueSize, valueBytesMin, LIMITS.valueBytesMax);
   const isWriteOnly = workload === 'put' || workload === 'watch';

@@ -3,7 +3,7 @@ import { formatCount, formatIdList } from '../../base/format.js';
 import type { ShardCheck } from '../../client/admin/cluster.js';
 import type { CliCommand } from '../command.js';
 import { EXIT, type ExitCode } from '../exit.js';
-import { type Io, writeResult } from '../io.js';
+import { blankOutControls, type Io, writeResult } from '../io.js';
 import { addClientFlags, type ClientFlags, withClient } from './client-options.js';
 import { idArgument } from './number-options.js';
 
@@ -34,8 +34,7 @@ function formatCheck({ shard, outcome, index, diverged, replicas, problem }: Sha
 }
 
 async function print(flags: CheckFlags, io: Io, json: object, lines: readonly string[]): Promise<void> {
-  // Some of the text comes from servers. Replace control characters to prevent terminal escape injection.
-  const text = lines.map((line) => line.replaceAll(/\p{Cc}/gu, ' ')).join('\n');
+  const text = lines.map(blankOutControls).join('\n'); // Some of the text comes from servers.
   await writeResult(io, flags, json, `${text}\n`);
 }
 

@@ -1,6 +1,7 @@
 // The flags and the connection of the commands that talk to a running cluster.
 import { EraftError, reworded } from '../../base/errors.js';
 import type { Client } from '../../client/client.js';
+import { TIMEOUT_MS_MAX } from '../../client/options.js';
 import type { ClientTlsOptions } from '../../tls/options.js';
 import type { CliCommand } from '../command.js';
 import { UsageError } from '../exit.js';
@@ -77,7 +78,7 @@ export function resolveTls(flags: ClientFlags, { environment }: Io): ClientTlsOp
 
 export function resolveTimeout(flags: ClientFlags, io: Io, defaultMs = DEFAULT_TIMEOUT_MS): number {
   const text = flags.timeoutMs ?? io.environment.ERAFT_TIMEOUT_MS;
-  return text === undefined ? defaultMs : integerArgument('--timeout-ms', text, 1, 2 ** 31 - 1);
+  return text === undefined ? defaultMs : integerArgument('--timeout-ms', text, 1, TIMEOUT_MS_MAX);
 }
 
 export function resolveToken({ token, tokenFile }: ClientFlags, { environment }: Io): string | undefined {

@@ -5,7 +5,7 @@ import { type Highlights, writeHighlighted } from '../colour.js';
 import type { CliCommand } from '../command.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import type { ConnectionOptions } from '../http-get.js';
-import { formatTable, type Io } from '../io.js';
+import { blankOutControls, formatTable, type Io } from '../io.js';
 import { mergeStatuses, probe } from '../probe.js';
 import { addClientCommand, type ClientFlags, resolveConnection, resolveEndpoints } from './client-options.js';
 
@@ -54,8 +54,8 @@ function formatDiagnosis({ checks, findings }: Diagnosis): string {
       ? 'The cluster is healthy.'
       : `${formatCount(problems, 'problem')} found${problems > 1 ? '; start with the first' : ''}.`,
   ];
-  // Some of the text comes from untrusted servers. Replace control characters to prevent terminal escape injection.
-  return lines.map((line) => `${line.replaceAll(/\p{Cc}/gu, ' ')}\n`).join('');
+  // Some of the text comes from untrusted servers.
+  return lines.map((line) => `${blankOutControls(line)}\n`).join('');
 }
 
 async function doctor(flags: ClientFlags, io: Io): Promise<ExitCode> {

@@ -69,8 +69,17 @@ export function rejectRepetition(value: string, previous: string | undefined): s
  */
 export function rejectUnsetBound(flag: string, value: string, verb: string): void {
   if (value === '') throw invalidValue(flag, value, 'it is empty', `specify a bound, or --all to ${verb} every key`);
+  rejectOptionAsValue(flag, value);
+}
+
+function rejectOptionAsValue(flag: string, value: string): void {
   if (value.startsWith('--'))
-    throw invalidValue(flag, value, 'it looks like an option', 'add the value, or write this one with --hex-key');
+    throw invalidValue(
+      flag,
+      value,
+      'it looks like an option',
+      'add the value, or use --hex-key for a key that starts with --',
+    );
 }
 
 export function addPrefixFlag(command: CliCommand): CliCommand {
@@ -82,7 +91,7 @@ export function prefixFromOptions(flags: RangeFlags): Buffer {
   const { prefix } = flags;
   if (prefix === undefined) return Buffer.alloc(0);
   if (prefix === '') throw invalidValue('--prefix', prefix, 'it is empty', 'omit the option to select every key');
-  rejectUnsetBound('--prefix', prefix, 'select');
+  rejectOptionAsValue('--prefix', prefix);
   return Buffer.from(keyFromArgument(prefix, flags));
 }
 

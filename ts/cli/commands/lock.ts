@@ -12,6 +12,7 @@ import { once } from 'node:events';
 import { EraftError } from '../../base/errors.js';
 import type { Client } from '../../client/client.js';
 import type { Bytes, Lock, LockOptions } from '../../client/key-value.js';
+import { TIMEOUT_MS_MAX } from '../../client/options.js';
 import { writeError } from '../colour.js';
 import type { CliCommand } from '../command.js';
 import { EXIT, invalidValue, renderExplanation } from '../exit.js';
@@ -28,7 +29,7 @@ interface LockFlags extends ClientFlags, KeyFlags {
   readonly value?: string;
 }
 
-const DURATION_MS_MAX = 2 ** 31 - 1;
+const TTL_MS_MIN = 100;
 /** A holder that cannot renew its lock gives up with a fifth of the TTL left. The command may use half of that. */
 const GRACE_FRACTION = 0.1;
 const GRACE_MS_MAX = 10_000;
@@ -53,12 +54,12 @@ class LockedCommand {
   /** @throws UsageError for an invalid flag. */
   constructor(name: string, flags: LockFlags, io: Io) {
     const waitMs =
-      flags.waitMs === undefined ? undefined : integerArgument('--wait-ms', flags.waitMs, 0, DURATION_MS_MAX);
+      flags.waitMs === undefined ? undefined : integerArgument('--wait-ms', flags.waitMs, 0, TIMEOUT_MS_MAX);
     this.#name = name;
     this.#key = keyFromArgument(name, flags);
     this.#io = io;
     this.#options = {
-      ttlMs: integerArgument('--ttl-ms', flags.ttlMs, 100, DURATION_MS_MAX),
+      ttlMs: integerArgument('--ttl-ms', flags.ttlMs, TTL_MS_MIN, TIMEOUT_MS_MAX),
       value: flags.value,
       signal: this.#interrupt.signal,
       ...(waitMs === 0 ? { wait: false } : { timeoutMs: waitMs }),
