@@ -9,6 +9,8 @@ import { meanInterval, sum } from './statistics.js';
 import { failuresOf } from './thresholds.js';
 
 const CONFIDENCE = 0.95;
+/** With fewer samples, a gap between two sets of them would often be chance. */
+const GAP_SAMPLES_MIN = 3;
 /** These parts of a plan do not change the load. */
 const IGNORED_FIELDS: readonly string[] = [
   'endpoints',
@@ -89,6 +91,7 @@ function metricsOf({ kinds }: BenchResult): Metric[] {
     {
       name: 'throughput',
       unit: 'per second',
+      // The target rate caps the throughput, except in a closed loop (rate 0). A throughput of 0 has no logarithm.
       of: ({ operations, seconds, plan }) => Math.min(operations / seconds, plan?.rate || Infinity) || undefined,
     },
     ...Object.keys(kinds).flatMap((kind) => [latency(kind, 'p50'), latency(kind, 'p99')]),
@@ -104,8 +107,8 @@ function metricsOf({ kinds }: BenchResult): Metric[] {
 /**
  * Returns the mean logarithm of a metric, and its margin of error. Logarithms make the noise relative.
  *
- * The margin comes from the variation between runs. A single run has only its batches. They are less correlated than
- * its seconds (the method of batch means), but cannot show what differs from one run to the next.
+ * The margin comes from the variation between runs. A single run has only its batches. These longer periods are less
+ * correlated than single seconds (the method of batch means), but cannot show what differs from one run to the next.
  *
  * The mean is NaN if a run lacks the figure, and the margin is NaN with fewer than two samples.
  */
@@ -119,10 +122,10 @@ function estimate(metric: Metric, runs: Repetitions): { mean: number; margin: nu
 
 /**
  * Returns the gap between two sets of samples, or zero if they overlap. One very bad sample widens the margin of error
- * enough to hide any change, but does not narrow this gap. With fewer than three samples, a gap would often be chance.
+ * enough to hide any change, but does not narrow this gap.
  */
 function gapBetween(a: readonly number[], b: readonly number[]): number {
-  if (Math.min(a.length, b.length) < 3) return 0;
+  if (Math.min(a.length, b.length) < GAP_SAMPLES_MIN) return 0;
   return Math.max(0, Math.min(...a) - Math.max(...b), Math.min(...b) - Math.max(...a));
 }
 
@@ -138,6 +141,7 @@ function compareMetric(metric: Metric, baseline: Repetitions, candidate: Repetit
   const change = after.mean - before.mean;
   const margin = Math.hypot(before.margin, after.margin);
   if (Number.isNaN(change)) {
+    // A figure that only the baseline has means that too few of the candidate's operations succeeded.
     const isLost = values.baseline !== undefined && metric.isOptional !== true;
     return { ...values, verdict: isLost ? 'regression' : 'inconclusive' } as const;
   }
@@ -145,10 +149,11 @@ function compareMetric(metric: Metric, baseline: Repetitions, candidate: Repetit
   const isWorse = metric.unit === 'per second' ? change < 0 : change > 0;
   const isTolerated = (percent: number): boolean => Math.abs(percent) <= tolerancePercent;
   const isCertain = Math.abs(change) > margin || !isTolerated(toPercent(gapBetween(before.samples, after.samples)));
-  let verdict: Difference['verdict'] = isWorse ? 'regression' : 'improvement';
-  if (!isCertain || isTolerated(toPercent(change))) verdict = 'inconclusive';
   const intervalPercent = [toPercent(change - margin), toPercent(change + margin)] as const;
+  let verdict: Difference['verdict'];
   if (intervalPercent.every(isTolerated)) verdict = 'within tolerance';
+  else if (!isCertain || isTolerated(toPercent(change))) verdict = 'inconclusive';
+  else verdict = isWorse ? 'regression' : 'improvement';
   return { ...values, changePercent: toPercent(change), ...(!Number.isNaN(margin) && { intervalPercent }), verdict };
 }
 

@@ -62,7 +62,9 @@ export const cleanupCommand = (prefix: string): string =>
 function prefixesInShards(prefix: string, shards: readonly ShardInfo[]): string[] {
   return shards.flatMap((shard) => {
     const range = { first: keyText(shard.start), end: keyText(shard.end ?? '') };
+    // If the shard's end starts with a prefix, some keys with that prefix are in the next shard.
     const fits = (each: string) => contains(range, each) && !range.end.startsWith(each);
+    // After the shard's first key, a lower separator fits into a narrower shard. A shard that fits none is left out.
     return [prefix, ...['', '!', '\0'].map((separator) => range.first + separator + prefix)].find(fits) ?? [];
   });
 }
@@ -149,7 +151,11 @@ export class Dataset {
     );
   }
 
-  /** @throws UsageError if a prefix contains keys that no benchmark has written. */
+  /**
+   * Writes the record that makes this run the owner of the keys.
+   *
+   * @throws UsageError if a prefix contains keys that no benchmark has written.
+   */
   async claim(plan: BenchPlan, signal: AbortSignal): Promise<void> {
     if (this.#record !== undefined) return this.#save({ ...this.#record, isKept: plan.keep }, signal);
     const prefix = keyText(this.#prefix);
@@ -204,7 +210,10 @@ export class Dataset {
     return lock;
   }
 
-  /** Another run may hold the lock for long, so the record is also checked between the attempts. */
+  /**
+   * Resolves once the lock is held again, and a later read has shown that the record is still this run's own. Another
+   * run may hold the lock for long, so the record is also checked between the attempts.
+   */
   async #reacquire(): Promise<Lock> {
     const signal = AbortSignal.any([this.#released.signal, this.displaced]);
     let lock: Lock | undefined;
@@ -217,7 +226,7 @@ export class Dataset {
     }
   }
 
-  /** Returns whether the record is still this run's own. Otherwise the run is displaced. */
+  /** Returns whether the record is still this run's own. Otherwise it aborts `displaced`, and records the keys. */
   async #checkOwner(signal: AbortSignal): Promise<boolean> {
     if (this.#expectedOwners.has((await this.#readRecord(signal))?.owner)) return true;
     const error = new EraftError('ERAFT_LOCK_LOST', {
@@ -280,6 +289,7 @@ export class Dataset {
   }
 
   async #assertUnused(prefix: string, signal: AbortSignal): Promise<void> {
+    // The scan reads two keys, because one of them may be this run's lock.
     for await (const { key } of this.#client.scan({ prefix: fromLatin1(prefix), keysOnly: true, limit: 2, signal })) {
       if (keyText(key) === keyText(this.#lockKey)) continue;
       throw new UsageError(
@@ -299,6 +309,7 @@ export class Dataset {
 
   async #deleteKeys(prefix: string, layout: DatasetRecord['layout'], signal: AbortSignal): Promise<void> {
     const { keys, keyBytes, ycsb } = layout;
+    // The number in a YCSB key is a hash, so it can exceed the number of keys.
     const last = ycsb ? '9'.repeat(keyBytes) : keyAt(keys - 1, keyBytes);
     const range = { gte: fromLatin1(prefix + keyAt(0, keyBytes)), lte: fromLatin1(prefix + last) };
     const isPrefixOrDigit = (byte: number, i: number): boolean => i < prefix.length || (byte >= 0x30 && byte <= 0x39);

@@ -58,7 +58,7 @@ function createCommands(clients: readonly Client[]): Record<ThreadCommand, (load
       await source.watchers?.start();
       // The rate is divided like the connections, so that each connection carries the same load.
       const rate = load?.rate && (load.rate * clients.length) / plan.connections;
-      // The threads take turns, and the half step keeps operations off the start and the end of the measurement.
+      // The threads' schedules are staggered. Adding 0.5 keeps operations off the start and the end of the measurement.
       const phase = (assignment.thread + 0.5) / plan.threads;
       await generator.start({ callers: clients.length * plan.inFlight, rate, phase });
     },
@@ -69,7 +69,7 @@ function createCommands(clients: readonly Client[]): Record<ThreadCommand, (load
     },
     async interrupt(): Promise<void> {
       isInterrupted = true;
-      setTimeout(() => disconnect(1), DRAIN_MS_MAX);
+      setTimeout(() => disconnect(/* timeoutMs */ 1), DRAIN_MS_MAX);
     },
     close(): Promise<void> {
       isInterrupted = true;

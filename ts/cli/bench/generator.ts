@@ -44,6 +44,7 @@ export class LoadGenerator implements LoadSource {
   #isRunning = false;
   /** Ends the running loop, and waits for its operations in flight. */
   #drain = async (): Promise<void> => {};
+  /** When the event loop last ran its timers; see `TURN_MS_MAX`. */
   #timersRanAt = 0;
   /** The number of operations that are due, but cannot start because all callers are busy. */
   #backlog = 0;
@@ -109,6 +110,8 @@ export class LoadGenerator implements LoadSource {
   }
 
   /**
+   * Starts operations at `rate` per second, and returns the function that ends the loop and waits for them.
+   *
    * Claim:   there is no coordinated omission: a slow response does not hide the operations that it delayed.
    * Why:     operation n is due at start + n / rate, and its latency is measured from that time, however late it
    *          starts. At high rates, all operations within `BURST_MS` share one due time. Operations that have not
@@ -119,12 +122,14 @@ export class LoadGenerator implements LoadSource {
     const burstMs = (burstSize * 1_000) / rate;
     // Idle callers wait in a ring, so that they take turns and all connections are used at a low rate too.
     const idle = Array.from({ length: callers }, (_, caller) => caller);
-    let [dueCount, startedCount, completedCount] = [0, 0, 0];
-    let onIdle = (): void => {};
+    let dueCount = 0;
+    let startedCount = 0;
+    let completedCount = 0;
+    let onDrained = (): void => {};
     const onCompleted = (caller: number): void => {
       idle[completedCount++ % callers] = caller;
       if (this.#isRunning) startDueOperations();
-      else if (completedCount === startedCount) onIdle();
+      else if (completedCount === startedCount) onDrained();
     };
     const startDueOperations = (): void => {
       for (; startedCount < dueCount && startedCount - completedCount < callers; startedCount++) {
@@ -144,7 +149,7 @@ export class LoadGenerator implements LoadSource {
     onTick(); // Without a phase, the first burst is due now.
     return async () => {
       void pacer.stop();
-      if (completedCount < startedCount) await new Promise<void>((resolve) => (onIdle = resolve));
+      if (completedCount < startedCount) await new Promise<void>((resolve) => (onDrained = resolve));
     };
   }
 

@@ -6,7 +6,8 @@ import { exitStatusOfSignal, stopSignals } from '../signals.js';
  * Runs `action`, and returns its exit code, or that of the signal that interrupted it.
  *
  * @param exitAdvice - Printed if a second signal ends the process.
- * @param action - Calls `startPhase` for a signal that aborts if the first interrupt arrives during that phase.
+ * @param action - Calls `startPhase` before each phase. The returned AbortSignal aborts if the first interrupt arrives
+ *   during that phase.
  */
 export async function withInterrupts(
   io: Io,

@@ -2,6 +2,7 @@
 import { type Distribution, isYcsb, type WorkloadName } from './plan.js';
 
 const ASCII_ZERO = 0x30;
+/** The skew of the Zipf distribution, as in YCSB. */
 const ZIPF_THETA = 0.99;
 /** YCSB draws a rank from this many items and hashes it to a key, so the skew does not depend on the key count. */
 const SCRAMBLED_ZIPF_ITEMS = 1e10;

@@ -8,6 +8,7 @@ import { emptyTally, mergeTally, type Tally } from './tally.js';
 const WARMUP_CHECK_INTERVAL_MS = 50;
 /** A cluster that is down would never complete the warm-up's operations, so they are waived after failing this long. */
 const WARMUP_FAILING_MS_MAX = 5_000;
+/** The most periods into which `Measurement.batches` divides a measurement. */
 const BATCHES_MAX = 10;
 
 export interface Schedule extends Load {
@@ -31,7 +32,7 @@ export interface OperationSummary {
   readonly operations: number;
   readonly perSecond: number;
   readonly failed: number;
-  /** Of the successful operations, measured from the time at which each was due. In a closed loop, it is sent then. */
+  /** Covers the successful operations, from the time at which each was due. A closed loop sends them when due. */
   readonly latency: LatencySummary | null;
   /** Only in an open loop: measured from sending, so it excludes the operation's wait in the generator. */
   readonly serviceLatency?: LatencySummary;
@@ -172,7 +173,7 @@ async function sampleEverySecond(source: LoadSource, seconds: number, { signal, 
   return { total, timeline, batches, interrupted };
 }
 
-/** Like `measure`, for any source of load. */
+/** Starts the load, warms up, measures for `schedule.seconds`, and stops the load. */
 export async function measureSource(
   source: LoadSource,
   schedule: Schedule,

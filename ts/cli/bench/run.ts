@@ -60,12 +60,15 @@ function withLockedPrefix(
       return await action({ client, dataset, signal: AbortSignal.any([signal, dataset.displaced]), startPhase });
     } finally {
       await dataset.release();
-      await client.close({ timeoutMs: 1 });
+      await client.close({ timeoutMs: 1 }); // do not wait for pending calls
     }
   });
 }
 
-/** Call this after the last write. A cleanup may already have deleted the first record of the displaced keys. */
+/**
+ * Throws if another process has taken the prefix. Call it after the last write. It records this run's keys again,
+ * because a cleanup may have deleted their record while the run was still writing.
+ */
 async function failIfDisplaced(dataset: Dataset): Promise<void> {
   if (!dataset.displaced.aborted) return;
   await dataset.recordDisplacedKeys();

@@ -4,6 +4,10 @@ import type { BenchPlan, Sweep } from './plan.js';
 /** The rates of an automatic sweep, as fractions of the throughput of a closed loop. */
 const PEAK_FRACTIONS = [0.1, 0.25, 0.5, 0.7, 0.85, 1];
 
+/** The value of `BenchPlan.rate` that selects a closed loop. */
+const CLOSED_LOOP = 0;
+
+/** The rates are rounded to two significant digits. */
 function ratesUpTo(peak: number): number[] {
   const rates = PEAK_FRACTIONS.map((fraction) => Math.ceil(Number((peak * fraction).toPrecision(2))));
   return [...new Set(rates)].filter((rate) => rate > 0);
@@ -19,7 +23,7 @@ export async function runSweep<Result extends { readonly operations: number; rea
   measure: (step: BenchPlan) => Promise<Result>,
   interrupt: AbortSignal,
 ): Promise<Result[]> {
-  const first = await measure({ ...plan, rate: sweep === 'auto' ? 0 : (sweep[0] ?? 0) });
+  const first = await measure({ ...plan, rate: sweep === 'auto' ? CLOSED_LOOP : (sweep[0] ?? CLOSED_LOOP) });
   const results = [first];
   for (const rate of sweep === 'auto' ? ratesUpTo(first.perSecond) : sweep.slice(1)) {
     if (interrupt.aborted || results.at(-1)?.operations === 0) break;

@@ -2,7 +2,9 @@
 import { addCount, emptyHistogram, type LatencyHistogram, mergeHistogram, recordLatency } from './histogram.js';
 
 export interface KindTally {
+  /** Measured from the time at which an operation was due. */
   readonly latency: LatencyHistogram;
+  /** Measured from sending. Empty in a closed loop. */
   readonly serviceLatency: LatencyHistogram;
   failed: number;
 }
@@ -14,7 +16,9 @@ export interface Tally {
   readonly errors: Map<string, number>;
   /** Events that a workload counts, such as reads that found no key. */
   readonly counters: Map<string, number>;
+  /** The most operations of one thread that were due, but held back by the in-flight limit. */
   backlogMax: number;
+  /** The number of operations that were still held back when the load stopped. */
   notStarted: number;
   /** The time for which the event loop of each thread was busy, by thread id. */
   readonly busyMs: Map<number, number>;

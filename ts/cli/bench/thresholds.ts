@@ -54,8 +54,8 @@ export function latencyLimitFromOption(text: string, kinds: readonly string[]): 
 }
 
 /**
- * Failing operations hold back others, so those that never started are errors too. Without failures, they only show
- * that the rate exceeds the cluster's capacity, which a sweep provokes on purpose.
+ * Failing operations hold back later ones, so the operations that never started then count as errors too. If nothing
+ * failed, a backlog only shows that the rate exceeds the cluster's capacity, which a sweep provokes on purpose.
  */
 export function errorsOf({ errors, notStarted }: Measurement): Measurement['errors'] {
   return notStarted > 0 && Object.keys(errors).length > 0 ? { ...errors, NOT_STARTED: notStarted } : errors;

@@ -10,10 +10,10 @@ import {
   isYcsb,
   kindsOf,
   needsKeysPerThread,
-  WRITE_ID_BYTES,
   type Sweep,
   WORKLOADS,
   type WorkloadName,
+  WRITE_ID_BYTES,
   YCSB_WORKLOADS,
 } from '../bench/plan.js';
 import type { BenchResult } from '../bench/report.js';
@@ -33,6 +33,9 @@ import {
 import { integerArgument, typedArgument } from './number-options.js';
 
 const RATE_MAX = 10_000_000;
+/** One day. */
+const SECONDS_MAX = 86_400;
+/** Key indexes have 32 bits, and about half of them are left for inserts. */
 const KEYS_MAX = 2_000_000_000;
 const PREFIX_FLAG = ['--prefix <prefix>', 'the prefix of the keys of the benchmark', 'eraft-bench/'] as const;
 
@@ -77,7 +80,7 @@ interface CompareFlags {
 const percentArgument = (name: string, text: string, max = 100): number =>
   integerArgument(name, text.replace(/%$/, ''), 0, max);
 
-/** Keys end in digits, so a prefix that ended in one could share keys with a shorter prefix. */
+/** Keys end in digits, so a prefix that ended in a digit could share keys with a shorter prefix. */
 function prefixArgument(prefix: string): string {
   if (/\D$/.test(prefix) && !prefix.startsWith('--')) return prefix;
   throw invalidValue(
@@ -151,8 +154,8 @@ function benchPlanFromOptions(workload: WorkloadName, flags: BenchFlags, io: Io)
     connections: Math.max(threads, integerArgument('--connections', flags.connections, 1, 10_000)),
     inFlight: integerArgument('--in-flight', flags.inFlight, 1, 1_000_000),
     rate: integerArgument('--rate', flags.rate, 0, RATE_MAX),
-    seconds: integerArgument('--duration', flags.duration, 1, 86_400),
-    warmupSeconds: integerArgument('--warmup', flags.warmup, 0, 86_400),
+    seconds: integerArgument('--duration', flags.duration, 1, SECONDS_MAX),
+    warmupSeconds: integerArgument('--warmup', flags.warmup, 0, SECONDS_MAX),
     warmupOperations: integerArgument('--warmup-ops', flags.warmupOps, 0, 1_000_000_000),
     prefix,
     keys: keyCountFromOptions(flags, Buffer.byteLength(prefix) + keyBytes + valueBytes),
@@ -297,7 +300,7 @@ function addDataFlags(command: CliCommand): void {
     .option('--keep', 'do not delete the keys at the end, so that a later run can reuse them');
 }
 
-/** A subcommand would ignore these options, and `cleanup` would then delete under the default prefix and endpoints. */
+/** A subcommand ignores options before its name, so `cleanup` would delete under the default prefix and endpoints. */
 function rejectMisplacedOptions(command: Command, subcommand: Command): void {
   const misplaced = command.options.find((option) => command.getOptionValueSource(option.attributeName()) === 'cli');
   if (misplaced === undefined) return;
