@@ -25,9 +25,12 @@ export type CollectionWriter = Pick<RedisCommands, 'update'>;
 export const CONCURRENT_COLLECTIONS = 16;
 export const PART_ELEMENTS_MAX = 1_000;
 const PART_BYTES = 256 * KiB;
+/** The allowance for encoding the length of each word in a request. */
+const WORD_OVERHEAD_BYTES = 4;
 /**
- * A shard accepts an element that fits into a page, which is 16 KiB larger than the largest value. The limit for Redis
- * is lower, so that an element can be skipped in advance. The limit for files is higher, so that no export is refused.
+ * The largest element that an import accepts, by its source. A shard accepts an element that fits into a page, which is
+ * 16 KiB larger than the largest value. The limit for Redis is below that size, so that the import detects an oversized
+ * element before a shard refuses it. The limit for a file is above that size, so that every export can be imported.
  */
 const ELEMENT_BYTES_MAX = { redis: LIMITS.valueBytesMax + 8 * KiB, file: LIMITS.valueBytesMax + 17 * KiB };
 const ADD_COMMANDS = { hash: 'hset', list: 'rpush', set: 'sadd', zset: 'zadd' };
@@ -47,8 +50,8 @@ export async function* readParts(source: CollectionSource, ttlMs?: number): Asyn
   let elements: Element[] = [];
   for await (const page of readAll(source)) {
     for (const element of page) {
-      // Each access to a page is charged for the key, so a long key needs smaller parts.
-      const size = key.length + elementBytes(element) + 4 * element.length;
+      // The cost budget of a write counts the key for each row that it touches, so a long key needs smaller parts.
+      const size = key.length + elementBytes(element) + WORD_OVERHEAD_BYTES * element.length;
       if (elements.length === PART_ELEMENTS_MAX || (bytes > 0 && bytes + size > PART_BYTES)) {
         yield { key, collection, part: part++, more: true, elements };
         bytes = 0;
@@ -86,12 +89,13 @@ function hasValidShape(collection: CollectionType, element: Element): boolean {
   const { length } = element;
   if (collection !== 'stream') return length === (collection === 'list' || collection === 'set' ? 1 : 2);
   const kind = textOf(element[0]);
+  // An entry has its kind and its id, and then at least one field with its value.
   return kind === 'entry' ? length >= 4 && length % 2 === 0 : STREAM_WORD_COUNTS.get(kind)?.includes(length) === true;
 }
 
 /**
- * Writes one part, and returns the key's new WATCH stamp. If `stamp` is given and the key has changed since it was
- * returned, writes nothing and returns undefined.
+ * Writes one part, and returns the key's new WATCH stamp. If `stamp` is given and the key has changed since that
+ * stamp, writes nothing and returns undefined.
  */
 export function writePart(
   writer: CollectionWriter,
@@ -100,11 +104,12 @@ export function writePart(
 ): Promise<Buffer | undefined> {
   const commands: RedisWord[][] = part === 0 ? [['del', key]] : [];
   if (collection === 'stream') {
-    // Only XGROUP can create a stream without adding an entry.
+    // Only XGROUP can create a stream without adding an entry. Its group is destroyed again at once.
     if (part === 0 && elements.length > 0)
       commands.push(['xgroup', 'create', key, 'g', 0, 'mkstream'], ['xgroup', 'destroy', key, 'g']);
     commands.push(...elements.map((element) => streamCommand(key, element)));
   } else if (elements.length > 0) {
+    // An element has its member first, but ZADD takes the score first.
     const words = elements.flatMap((element) => (collection === 'zset' ? element.toReversed() : element));
     commands.push([ADD_COMMANDS[collection], key, ...words]);
   }

@@ -5,15 +5,16 @@ import { MiB } from '../../base/limits.js';
 import type { SourceServer } from './source-server.js';
 
 const RESPONSE_BYTES_MAX = 32 * MiB;
+const QUOTED_RESPONSE_LENGTH_MAX = 200;
 /** The gRPC status codes that the import handles. */
-export const STATUS = { permissionDenied: 7, resourceExhausted: 8, outOfRange: 11, unauthenticated: 16 } as const;
+export const GRPC_STATUS = { permissionDenied: 7, resourceExhausted: 8, outOfRange: 11, unauthenticated: 16 } as const;
 
 export class GatewayError extends Error {
-  readonly status: number | undefined;
+  readonly grpcStatus: number | undefined;
 
-  constructor(message: string, status?: number) {
+  constructor(message: string, grpcStatus?: number) {
     super(message);
-    this.status = status;
+    this.grpcStatus = grpcStatus;
   }
 }
 
@@ -35,7 +36,7 @@ export class EtcdGateway {
     try {
       return await this.#post<T>(path, body, this.#token);
     } catch (error) {
-      if (!(error instanceof GatewayError) || error.status !== STATUS.unauthenticated) throw error;
+      if (!(error instanceof GatewayError) || error.grpcStatus !== GRPC_STATUS.unauthenticated) throw error;
       this.#token = await this.#authenticate(); // Tokens expire.
       return await this.#post<T>(path, body, this.#token);
     }
@@ -44,6 +45,7 @@ export class EtcdGateway {
   /** Checks the separate key space of etcd 3.5 and older. Returns false if the server does not offer the v2 API. */
   async mayHaveV2Keys(): Promise<boolean> {
     const [httpStatus, text] = await this.#request({ path: '/v2/keys' });
+    // With status 401, the v2 API exists, but does not show whether it has keys.
     return httpStatus === 401 || (httpStatus === 200 && text.includes('"nodes"'));
   }
 
@@ -76,7 +78,7 @@ export class EtcdGateway {
     for await (const chunk of response) {
       bytes += chunk.length;
       if (bytes > RESPONSE_BYTES_MAX)
-        throw new GatewayError(`a response exceeds ${RESPONSE_BYTES_MAX / MiB} MiB`, STATUS.resourceExhausted);
+        throw new GatewayError(`a response exceeds ${RESPONSE_BYTES_MAX / MiB} MiB`, GRPC_STATUS.resourceExhausted);
       chunks.push(chunk);
     }
     return [response.statusCode, Buffer.concat(chunks).toString()];
@@ -91,6 +93,6 @@ function parseResponse(httpStatus: number | undefined, text: string): unknown {
     // The error below quotes the text.
   }
   if (httpStatus === 200 && json?.header !== undefined) return json;
-  const unexpected = `the JSON gateway returned HTTP ${httpStatus}: ${JSON.stringify(text.slice(0, 200))}`;
+  const unexpected = `the JSON gateway returned HTTP ${httpStatus}: ${JSON.stringify(text.slice(0, QUOTED_RESPONSE_LENGTH_MAX))}`;
   throw new GatewayError(json?.message ?? unexpected, json?.code);
 }

@@ -4,7 +4,7 @@ import { prefixEnd } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { MiB } from '../../base/limits.js';
 import type { PutEntry } from '../../client/key-value.js';
-import { EtcdGateway, GatewayError, STATUS } from './etcd-gateway.js';
+import { EtcdGateway, GatewayError, GRPC_STATUS } from './etcd-gateway.js';
 import { findSizeProblem } from './json-lines.js';
 import type { Losses } from './losses.js';
 import { cannotResume, fingerprint, type ImportBatch, type ImportSource, type Selection } from './source.js';
@@ -12,6 +12,7 @@ import { type SourceServer, sourceError } from './source-server.js';
 
 /** etcd limits a page by keys and not by bytes, so the limit follows the size of the values. */
 const PAGE = { keysMax: 2_048, targetBytes: 4 * MiB, growthFactor: 4 };
+/** The number of leases that are read concurrently. */
 const LEASE_REQUESTS_MAX = 16;
 /** The smallest key. As the end of a range, it means that the range is unbounded. */
 const ZERO_BYTE = Buffer.of(0);
@@ -85,8 +86,8 @@ export class EtcdSource implements ImportSource {
       const { roles } = await this.#gateway.call<{ roles?: string[] }>('auth/role/list', {});
       if (users?.length || roles?.length) this.#losses.lose('users');
     } catch (error) {
-      if (!(error instanceof GatewayError) || error.status !== STATUS.permissionDenied) throw error;
-      this.#losses.lose('users');
+      if (!(error instanceof GatewayError) || error.grpcStatus !== GRPC_STATUS.permissionDenied) throw error;
+      this.#losses.lose('users'); // Only a server that has users denies permission.
     }
     if (await this.#gateway.mayHaveV2Keys()) this.#losses.lose('v2-keys');
     this.#losses.warn('keys get new revisions; the revisions, versions and earlier values of etcd are not copied');
@@ -103,12 +104,12 @@ export class EtcdSource implements ImportSource {
       return page;
     } catch (error) {
       if (!(error instanceof GatewayError)) throw error;
-      if (error.status === STATUS.outOfRange) {
+      if (error.grpcStatus === GRPC_STATUS.outOfRange) {
         const advice =
           'make etcd keep its history for longer than the import takes, and repeat it with --overwrite instead of --resume';
         throw new EraftError('ERAFT_HISTORY_LOST', { summary: `etcd no longer has revision ${revision}`, advice });
       }
-      if (error.status !== STATUS.resourceExhausted || limit === 1) throw error;
+      if (error.grpcStatus !== GRPC_STATUS.resourceExhausted || limit === 1) throw error;
       this.#pageKeys = 1;
       return await this.#readPage(first, revision);
     }

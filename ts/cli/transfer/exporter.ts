@@ -18,6 +18,7 @@ export class Exporter {
   readonly #kv: Pick<KeyValue, 'snapshot'>;
   readonly #cluster: string;
   readonly #prefix: Uint8Array;
+  /** After `resumeFrom`, excludes the keys that the file already has. */
   #remaining: { readonly gt?: Bytes } = {};
 
   constructor(kv: Pick<KeyValue, 'snapshot'>, cluster: string, prefix: Uint8Array) {
@@ -105,6 +106,7 @@ export class Exporter {
   }
 }
 
+/** Yields the lines of a page in key order. A collection can have any size, so its text is yielded in chunks. */
 async function* formatPage(
   snapshot: Pick<KeyValue, 'scan'>,
   page: readonly Entry<Uint8Array, Uint8Array>[],
@@ -116,15 +118,19 @@ async function* formatPage(
   );
   let text = '';
   for (const entry of page) {
-    if (entry.collection === undefined) text += formatEntry(entry);
-    for (let hasParts = entry.collection !== undefined; hasParts; ) {
-      const part = (await parts.next()).value as CollectionPart;
-      hasParts = part.more;
-      text += formatPart(part);
-      if (text.length < CHUNK_CHARS) continue;
-      yield text;
-      text = '';
+    if (entry.collection === undefined) {
+      text += formatEntry(entry);
+      continue;
     }
+    let part: CollectionPart;
+    do {
+      part = (await parts.next()).value as CollectionPart;
+      text += formatPart(part);
+      if (text.length >= CHUNK_CHARS) {
+        yield text;
+        text = '';
+      }
+    } while (part.more);
   }
   yield text;
 }

@@ -9,19 +9,31 @@ import { integerArgument } from '../commands/number-options.js';
 import { invalidValue } from '../exit.js';
 import type { CollectionPart } from './collection-parts.js';
 import { type Line, parseLine, readLines } from './json-lines.js';
-import { cannotResume, fingerprint, type ImportBatch, type ImportSource, type Selection } from './source.js';
+import {
+  cannotResume,
+  FINGERPRINT_DIGITS,
+  fingerprint,
+  type ImportBatch,
+  type ImportSource,
+  type Selection,
+} from './source.js';
+
+const LEADING_FINGERPRINT = new RegExp(`^[\\da-f]{${FINGERPRINT_DIGITS}}\\.`);
+/** An RDB file starts with a name and a version, such as `REDIS0011`. */
+const RDB_SIGNATURE_BYTES = 9;
 
 export class FileSource implements ImportSource {
   readonly ranges: ImportSource['ranges'];
   readonly #open: () => Readable;
   readonly #prefix: Buffer;
   readonly #resume: string;
+  /** The line number in `#resume`. Earlier lines are checked, but not imported. */
   readonly #firstLine: number;
   readonly #warn: (message: string) => void;
   #input: Readable | undefined;
   #nextLine = 1;
   /** The fingerprint of the headers so far, followed by a dot. Empty before the first header. */
-  #exportId = '';
+  #positionPrefix = '';
   /** The number of entries since the header of an export. Undefined before a header and after a trailer. */
   #exportedKeys: number | undefined;
   /** The previous line, if more parts of its collection must follow. */
@@ -38,7 +50,7 @@ export class FileSource implements ImportSource {
     this.#open = open;
     this.#prefix = prefix;
     this.#resume = resume;
-    this.#firstLine = integerArgument('--resume', resume.replace(/^[\da-f]{8}\./, ''), 1);
+    this.#firstLine = integerArgument('--resume', resume.replace(LEADING_FINGERPRINT, ''), 1);
     this.#warn = warn;
   }
 
@@ -47,7 +59,7 @@ export class FileSource implements ImportSource {
     try {
       for await (const lines of readLines(rejectRdb(this.#input))) {
         for (const text of lines) {
-          const entry = this.#parse(text);
+          const entry = this.#parseAndTrack(text);
           if (entry !== undefined && this.#isSelected(entry)) {
             // The later line must win, but a batch writes its parts last.
             if (this.#parts.length > 0 && 'value' in entry && this.#partKeys.has(keyText(entry.key)))
@@ -92,7 +104,7 @@ export class FileSource implements ImportSource {
   }
 
   #position(): string {
-    return `${this.#exportId}${this.#resumableLine}`;
+    return `${this.#positionPrefix}${this.#resumableLine}`;
   }
 
   /** Checks that the import can resume at the next line. A position without a fingerprint matches any input. */
@@ -112,8 +124,11 @@ export class FileSource implements ImportSource {
     return this.#prefix.length === 0 || this.#prefix.equals(Buffer.from(key).subarray(0, this.#prefix.length));
   }
 
-  /** Lines before the resume position are parsed too, so that a resumed import still detects truncation. */
-  #parse(text: string): PutEntry | CollectionPart | undefined {
+  /**
+   * Returns the entry or the part on a line, and checks the order of headers, parts and trailers. Lines before the
+   * resume position are parsed too, so that a resumed import still detects truncation.
+   */
+  #parseAndTrack(text: string): PutEntry | CollectionPart | undefined {
     const json = text.trim(); // also removes a byte order mark
     if (json === '') return undefined;
     const line = parseLine(json);
@@ -126,7 +141,7 @@ export class FileSource implements ImportSource {
       if (this.#exportedKeys !== undefined)
         throw new SyntaxError('it starts an export, but the previous one has no end');
       this.#exportedKeys = 0;
-      this.#exportId = `${fingerprint(this.#exportId + json, this.#prefix)}.`;
+      this.#positionPrefix = `${fingerprint(this.#positionPrefix + json, this.#prefix)}.`;
     } else if ('end' in line) {
       if (this.#exportedKeys === undefined) throw new SyntaxError('it ends an export whose first line is missing');
       if (line.keys !== this.#exportedKeys)
@@ -144,7 +159,7 @@ export class FileSource implements ImportSource {
     const next = 'part' in line && 'key' in line ? line : undefined;
     const isExpected =
       open === undefined
-        ? !next?.part
+        ? next === undefined || next.part === 0
         : next?.part === open.part + 1 &&
           next.collection === open.collection &&
           keyText(next.key) === keyText(open.key);
@@ -167,7 +182,7 @@ export class FileSource implements ImportSource {
 async function* rejectRdb(input: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
   let isFirst = true;
   for await (const chunk of input) {
-    if (isFirst && /^(REDIS|VALKEY)\d{3}/.test(chunk.toString('latin1', 0, 9)))
+    if (isFirst && /^(REDIS|VALKEY)\d{3}/.test(chunk.toString('latin1', 0, RDB_SIGNATURE_BYTES)))
       throw invalidInput(
         'the input is an RDB file, but only JSON Lines can be imported from a file',
         'load it into a standalone Redis or Valkey, and import from the redis:// URL of that server',

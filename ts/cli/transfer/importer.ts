@@ -8,7 +8,7 @@ import { type CollectionPart, type CollectionWriter, writePart } from './collect
 import type { ImportBatch } from './source.js';
 
 export class Importer {
-  /** The number of leading entries that are certainly stored. */
+  /** The number of keys that are certainly stored. It excludes the batches from the first failed one on. */
   keys = 0;
   /** A position before which all entries are stored. */
   position: string | undefined;
@@ -19,6 +19,7 @@ export class Importer {
   #allStored = Promise.resolve(true);
   #pendingEntries = 0;
   #pendingBytes = 0;
+  /** Wakes `#writeBatches` while it waits for room in `PUT_ALL_WINDOW`. */
   #onSettled: (() => void) | undefined;
 
   constructor(kv: Pick<KeyValue, 'putAll'>, collections: CollectionWriter) {
@@ -31,7 +32,7 @@ export class Importer {
     // Reading is not awaited, because an idle source must not delay the report of a failure.
     await new Promise<void>((resolve) => {
       onAbort(this.#stop.signal, resolve);
-      this.#read(batches).then(resolve, (error) => this.#stop.abort(error));
+      this.#writeBatches(batches).then(resolve, (error) => this.#stop.abort(error));
     });
     await this.#allStored;
     this.#stop.signal.throwIfAborted();
@@ -46,14 +47,14 @@ export class Importer {
     );
   }
 
-  async #read(batches: AsyncIterable<ImportBatch>): Promise<void> {
+  async #writeBatches(batches: AsyncIterable<ImportBatch>): Promise<void> {
     for await (const batch of batches) {
       if (this.#stop.signal.aborted) return;
       const { entries, parts = [], position } = batch;
+      // A batch with parts reaches its position only when the parts are stored too.
+      const puts = { entries, position: parts.length > 0 ? undefined : position };
       // A batch starts only after the previous one is submitted, so the later of two entries with the same key wins.
-      await new Promise<void>((onSubmitted) =>
-        this.#write(parts.length > 0 ? { entries, position: undefined } : batch, onSubmitted),
-      );
+      await new Promise<void>((onSubmitted) => this.#startPuts(puts, onSubmitted));
       if (parts.length > 0) await this.#writeParts(parts, position);
       while (this.#pendingEntries >= PUT_ALL_WINDOW.entries || this.#pendingBytes >= PUT_ALL_WINDOW.bytes)
         await new Promise<void>((resolve) => {
@@ -70,7 +71,7 @@ export class Importer {
     this.position = position ?? this.position;
   }
 
-  #write({ entries, position }: ImportBatch, onSubmitted: () => void): void {
+  #startPuts({ entries, position }: ImportBatch, onSubmitted: () => void): void {
     const count = entries.length;
     const bytes = entries.reduce((sum, { key, value }) => sum + key.length + value.length, 0);
     this.#pendingEntries += count;
@@ -78,7 +79,7 @@ export class Importer {
     const stored = this.#kv.putAll(notifyAtEnd(entries, onSubmitted)).then(
       () => true,
       (error: unknown) => {
-        // The message of a partial load names an index in this batch, which means nothing to the user.
+        // If `putAll` fails midway, its message names an index in this batch, which means nothing to the user.
         this.#stop.abort(EraftError.is(error) && error.outcome === 'unknown' ? (error.cause ?? error) : error);
         return false;
       },

@@ -10,6 +10,7 @@ export const FORMAT = 'eraft-export-1';
 /** Enough for the largest entry, even if each of its bytes is escaped as six characters. */
 const LINE_BYTES_MAX = 8 * MiB;
 const NEWLINE = 0x0a;
+const QUOTED_NAME_LENGTH_MAX = 40;
 /** `revision` and `tuple` are ignored, so that the output of `eraft scan --json` can be imported. */
 const ENTRY_FIELDS = ['key', 'value', 'ttlMs', 'revision', 'tuple'];
 const PART_FIELDS = ['key', 'collection', 'part', 'more', 'elements', 'ttlMs'];
@@ -96,7 +97,9 @@ export function parseLine(text: string): Line {
 function parseEntry(line: Record<string, unknown>): PutEntry {
   for (const name in line)
     if (!ENTRY_FIELDS.includes(name))
-      throw new SyntaxError(`it has the field ${JSON.stringify(name.slice(0, 40))}; use "key", "value" and "ttlMs"`);
+      throw new SyntaxError(
+        `it has the field ${JSON.stringify(name.slice(0, QUOTED_NAME_LENGTH_MAX))}; use "key", "value" and "ttlMs"`,
+      );
   const key = parseBytes(line.key, 'key');
   const value = parseBytes(line.value, 'value');
   const { ttlMs } = line;
@@ -122,6 +125,7 @@ function parsePart(line: Record<string, unknown>): CollectionPart {
     throw new SyntaxError(`a collection may have only the fields ${PART_FIELDS.join(', ')}`);
   if (typeof part !== 'number' || typeof more !== 'boolean')
     throw new SyntaxError('"part" must be a number, and "more" a boolean');
+  // The key and the TTL follow the same rules as those of an entry.
   const { key, ttlMs } = parseEntry({ key: line.key, value: '', ttlMs: line.ttlMs });
   if (more && ttlMs !== undefined) throw new SyntaxError('only the last part of a collection may have "ttlMs"');
   const parseElement = (words: unknown[]) => words.map((word) => parseBytes(word, 'elements[][]'));

@@ -6,7 +6,7 @@ import type { CollectionPart } from './collection-parts.js';
 
 export interface ImportBatch {
   readonly entries: readonly PutEntry[];
-  /** They are written after the entries. */
+  /** The parts of collections, which are written after `entries`. */
   readonly parts?: readonly CollectionPart[];
   /** The value of `--resume` that continues after this batch. Undefined if the source cannot continue there. */
   readonly position: string | undefined;
@@ -21,19 +21,21 @@ export interface ImportSource {
   close(): void;
 }
 
-/** Selects the part of a source to import. */
+/** Selects the keys of a source to import. */
 export interface Selection {
   readonly prefix: Buffer;
   /** The `position` of a batch of an earlier import. */
   readonly resume: string | undefined;
 }
 
+export const FINGERPRINT_DIGITS = 8;
+
 /**
  * Returns a short hash of a source and a prefix, with which a `--resume` position begins. It prevents resuming with
  * another source or prefix, which would omit keys.
  */
 export function fingerprint(sourceId: string, prefix: Buffer): string {
-  return createHash('sha256').update(`${sourceId}\n`).update(prefix).digest('hex').slice(0, 8);
+  return createHash('sha256').update(`${sourceId}\n`).update(prefix).digest('hex').slice(0, FINGERPRINT_DIGITS);
 }
 
 export function cannotResume(reason: string): UsageError {
