@@ -37,7 +37,7 @@ export async function main(argv: readonly string[]): Promise<number> {
   }
 }
 
-/** Node cannot exit while a thread is blocked, as one is by the network mount of a backup target that has stopped. */
+/** Node.js cannot exit while a file operation blocks a thread, as on the unresponsive network mount of a backup. */
 function exitIfFileSystemHangs(code: number): void {
   if (process.getActiveResourcesInfo().some((type) => type.startsWith('FSReq'))) exitWithoutWaiting(code);
 }
@@ -47,5 +47,6 @@ if (entryPath !== undefined && realpathSync(entryPath) === fileURLToPath(import.
   const code = await main(process.argv.slice(2));
   process.exitCode = code;
   setTimeout(() => process.exit(code), EXIT_GRACE_MS).unref();
+  // This check must run before the `process.exit` above, which would hang.
   setTimeout(exitIfFileSystemHangs, EXIT_GRACE_MS / 2, code).unref();
 }

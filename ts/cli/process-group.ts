@@ -10,7 +10,7 @@ import { exitStatusOfSignal } from './signals.js';
 import { withInheritedUmask } from './umask.js';
 
 const POLL_MS = 10;
-/** Reads the id of the group, and kills the group when its input ends, as it does even if this process gets SIGKILL. */
+/** Reads the group's id, and kills the group once the pipe from this process closes, even because of a SIGKILL. */
 const WATCHDOG_SCRIPT = 'read group || exit; read _; kill -s KILL -- "-$group"';
 
 export class ProcessGroup {

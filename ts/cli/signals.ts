@@ -1,7 +1,8 @@
-// Chooses the signals that stop a process. SIGHUP, which means that the terminal was closed, needs special handling.
+// How signals end this process: those that request a stop, their exit statuses, and a forced exit.
 //
-// `nohup` makes a process ignore SIGHUP, but Node.js resets that at startup. However, `nohup` also redirects the output
-// away from the terminal, which can be detected. So a process stops on SIGHUP only if it writes to a terminal.
+// SIGHUP means that the terminal was closed. `nohup` makes a process ignore SIGHUP, but Node.js resets that at startup.
+// However, `nohup` also redirects the output away from the terminal, which can be detected. So a process stops on
+// SIGHUP only if it writes to a terminal.
 import { constants } from 'node:os';
 
 function writesToTerminal(): boolean {
@@ -23,7 +24,7 @@ export const exitStatusOfSignal = (signal: NodeJS.Signals): number => 128 + cons
 
 /**
  * Runs the exit listeners, which write the log, and then kills this process. A normal exit would wait for any thread
- * that a stalled file system blocks.
+ * that a stalled file system blocks. Only the listeners receive `code`: the parent process sees the signal.
  */
 export function exitWithoutWaiting(code: number): never {
   process.on('exit', () => {

@@ -16,7 +16,10 @@ import { splitStore } from './split.js';
 import { type NodePlan, SupervisedNode, type SupervisorEvents } from './supervised-node.js';
 
 const NODES_DEFAULT = 3;
+/** For clients, for peers and for Redis clients. */
+const PORTS_PER_NODE = 3;
 const LEADER_POLL_MS = 200;
+const LEADER_QUERY_TIMEOUT_MS = 1_000;
 const LEADER_WAIT_NOTICE_MS = 10_000;
 
 export interface LocalClusterOptions {
@@ -67,7 +70,7 @@ export async function runCluster(options: LocalClusterOptions, io: Io): Promise<
     const announced = Promise.all(nodes.map((node) => node.serving)).then(() =>
       prepareAndAnnounce(options, plans, io, printLine, cancellation.signal),
     );
-    await Promise.race([announced, stopRequested]);
+    await Promise.race([announced, stopRequested]); // throws if the preparation fails
     reason = await stopRequested;
     if ('signal' in reason) printLine('eraft: stopping the nodes');
   } finally {
@@ -104,7 +107,7 @@ async function planNodes(options: LocalClusterOptions): Promise<NodePlan[]> {
   } catch (error) {
     throw new EraftError('ERAFT_IO', `cannot use the data directory ${options.dataDir}`, { cause: error });
   }
-  const freePorts = await findFreePorts(3 * nodeCount); // separate calls could return duplicates
+  const freePorts = await findFreePorts(PORTS_PER_NODE * nodeCount); // separate calls could return duplicates
   const portsFrom = (base: number, saved: number[] | undefined): number[] =>
     base === 0 ? (saved ?? freePorts.splice(0, nodeCount)) : Array.from({ length: nodeCount }, (_, i) => base + i);
   const clientPorts = portsFrom(options.clientPortBase, savedPorts?.client);
@@ -180,8 +183,9 @@ async function waitForLeader(
 
 async function queryLeader(endpoints: readonly string[], token: string | undefined): Promise<number | null> {
   try {
-    const options = { timeoutMs: 1_000, token };
-    return (await withConnection(endpoints, options, (client) => client.status({ timeoutMs: 1_000 }))).leader;
+    const options = { timeoutMs: LEADER_QUERY_TIMEOUT_MS, token };
+    return (await withConnection(endpoints, options, (client) => client.status({ timeoutMs: LEADER_QUERY_TIMEOUT_MS })))
+      .leader;
   } catch (error) {
     // The nodes are still starting, so the caller should try again. Authentication errors are permanent.
     if (EraftError.is(error) && error.code !== 'ERAFT_UNAUTHENTICATED' && error.code !== 'ERAFT_FORBIDDEN') return null;

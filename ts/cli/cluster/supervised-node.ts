@@ -37,7 +37,7 @@ export interface SupervisorEvents {
   onLogLine(id: number, text: string): void;
   /** Called when the process has exited and will be restarted after `delayMs`. */
   onRestart(id: number, cause: string, delayMs: number): void;
-  /** Called when the process failed before it ever served. It is not restarted, because it would fail again. */
+  /** Called for an error status before the node ever served. It is not restarted, because it would fail again. */
   onStartupFailure(id: number, exitCode: number): void;
 }
 

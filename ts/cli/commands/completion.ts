@@ -36,7 +36,7 @@ function valuesOf({ argChoices, flags }: Option): string[] {
   return argChoices ?? /<([\w-]+(?:\|[\w-]+)+)>/.exec(flags)?.[1]?.split('|') ?? [];
 }
 
-/** Returns a function for bash and zsh that sets `candidates`, given the words between `eraft` and the cursor. */
+/** Returns code for bash and zsh. `_eraft_lookup` sets `candidates` from the words between `eraft` and the cursor. */
 function lookupFunctions(program: Command): string {
   const cases = listCompletions(program).map(
     ({ context, candidates }) => `    '${context}') candidates='${candidates.join(' ')}' ;;`,

@@ -36,7 +36,7 @@ interface ScanFlags extends ReadFlags, RangeFlags {
   readonly cursor?: string;
 }
 
-/** Its value is undefined with --keys-only. */
+/** An entry's value is undefined with --keys-only. */
 type BinaryEntry = Entry<Uint8Array, Uint8Array | undefined>;
 
 const PAGE_ENTRIES_DEFAULT = 100;

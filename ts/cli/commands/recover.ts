@@ -17,6 +17,8 @@ interface RecoverFlags {
   readonly json?: boolean;
 }
 
+const NAME_COLUMN_WIDTH = 14;
+
 /** Describes the surviving node's data directory. Shards are listed if there are several. */
 function formatSurvivor(dir: string, survivor: Survivor): string {
   const others = survivor.peers.map(
@@ -33,7 +35,7 @@ function formatSurvivor(dir: string, survivor: Survivor): string {
     ...(survivor.shards.length < 2 ? [] : survivor.shards.map(shardRow)),
     ...survivor.problems.map((problem) => ['PROBLEM', problem]),
   ];
-  return rows.map(([name, value]) => `${String(name).padEnd(14)}${value}\n`).join('');
+  return rows.map(([name, value]) => `${String(name).padEnd(NAME_COLUMN_WIDTH)}${value}\n`).join('');
 }
 
 function shardRow({ id, start, lastTerm, lastIndex }: SurvivingShard): [string, string] {

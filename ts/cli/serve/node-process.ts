@@ -32,12 +32,14 @@ import { waitUntilHostResolves } from './wait-for-dns.js';
  * is safe because acknowledged writes are in the WAL.
  */
 const STOP_TIMEOUT_MS = 9_500;
-/** A longer drain period extends the deadline, so that this much remains to transfer leadership and flush the store. */
+/** A longer drain period extends the deadline, to leave this long for transferring leadership and closing. */
 const CLOSE_MS_MIN = 4_500;
-/** How much of that time the requests in flight may take. */
+/** How long the requests in flight may take once the drain period has ended. */
 const IN_FLIGHT_MS = 2_000;
-/** How much of it is kept for closing the node. */
+/** The node starts to close at least this long before the deadline, even if the server has not closed yet. */
 const NODE_CLOSE_MS = 1_500;
+/** Even a late shutdown waits this long for the last restore point of a continuous backup. */
+const LAST_POINT_MS_MIN = 500;
 
 /**
  * Runs a node until it receives a stop signal, `supervisorPipe` closes, or the node fails in a way that a restart may
@@ -122,6 +124,10 @@ type StopCause =
   | { readonly kind: 'request'; readonly reason: string }
   | { readonly kind: 'failure'; readonly error: EraftError };
 
+/**
+ * Waits for a stop request or a failure. A node that cannot apply a committed entry would fail on the same entry after
+ * a restart, so its process stays up to report the error until it is stopped.
+ */
 async function waitForStopCause(
   { server, node }: RunningNode,
   stopRequest: Promise<string>,
@@ -132,8 +138,14 @@ async function waitForStopCause(
   const threadFailed = server.failed.then(toFailure);
   const nodeFailed = new Promise<EraftError>((settle) => node.events.once('failed', settle)).then(toFailure);
   const cause = await Promise.race([requested, threadFailed, nodeFailed]);
-  const keepsRunning = cause.kind === 'failure' && keepRunningAfter(cause.error, logger);
-  return keepsRunning ? Promise.race([requested, threadFailed]) : cause;
+  if (cause.kind === 'request') return cause;
+  const { error } = cause;
+  if (!EraftError.is(error.cause) || error.cause.code !== 'ERAFT_CANNOT_APPLY') return cause;
+  logger.error('cannot apply a committed entry; serving status only (a restart would fail on the same entry)', {
+    code: error.cause.code,
+    error: error.message,
+  });
+  return Promise.race([requested, threadFailed]);
 }
 
 async function shutDown({ server, node }: RunningNode, drainPeriodMs: number, logger: Logger): Promise<void> {
@@ -155,24 +167,10 @@ async function shutDown({ server, node }: RunningNode, drainPeriodMs: number, lo
   const serverClosed = server.transferAndClose(node);
   // Redis commands in flight may wait for a quorum for longer. They end when the node closes.
   const isLate = await Promise.race([serverClosed, delay(timeoutMs - NODE_CLOSE_MS, true, { ref: false })]);
-  // Even a late shutdown takes a moment for the last restore point.
-  const lastPointMs = Math.max(closeNodeAt - performance.now(), NODE_CLOSE_MS / 3);
+  const lastPointMs = Math.max(closeNodeAt - performance.now(), LAST_POINT_MS_MIN);
   await Promise.all([node.close({ transferLeadership: !isLate, lastPointMs }), serverClosed]);
   clearTimeout(forceExitTimer);
   logger.info('stopped', { event: 'stopped' });
-}
-
-/**
- * Returns true, and logs the reason, if the node failed because it cannot apply a committed entry. A restart would fail
- * on the same entry, so the process stays up to report the error until it is stopped.
- */
-function keepRunningAfter({ cause, message }: EraftError, logger: Logger): boolean {
-  if (!EraftError.is(cause) || cause.code !== 'ERAFT_CANNOT_APPLY') return false;
-  logger.error('cannot apply a committed entry; serving status only (a restart would fail on the same entry)', {
-    code: cause.code,
-    error: message,
-  });
-  return true;
 }
 
 interface RunningNode {

@@ -25,7 +25,8 @@ export async function watchRootTokenFile(
 ): Promise<void> {
   // A pipe can be read only once, and opening it again may block.
   if ((await stat(path).catch(() => undefined))?.isFile() === false) return;
-  let [current, lastRead] = [initial, initial];
+  let current = initial;
+  let lastRead = initial;
   let lastProblem: string | undefined;
   for (;;) {
     await sleep(clock, POLL_INTERVAL_MS);

@@ -3,10 +3,11 @@ import { assertSetting } from '../../base/known-options.js';
 import { cacheBytesWithThreads } from '../../base/memory-budget.js';
 
 const LISTENER_THREADS_MAX = 64;
-/** With fewer CPUs, the threads would take time from the Raft thread, the WAL and RocksDB. */
+/** With fewer CPUs, listener threads would take time from the Raft thread, the WAL and RocksDB. */
 const CPUS_MIN = 4;
+/** The default leaves this many CPUs to the node's other threads. */
 const CPUS_FOR_THE_NODE = 2;
-/** About this many saturate the Raft thread with writes. */
+/** About this many listener threads saturate the Raft thread with writes. */
 const DEFAULT_THREADS_MAX = 8;
 
 /** The threads take their memory from the read cache, of which the default leaves at least half. */

@@ -8,13 +8,16 @@ import { MiB } from '../../base/limits.js';
  * A node retains about 15 MB of objects and allocates tens of megabytes per second, nearly all short-lived. By default
  * V8 starts a full marking phase after such a small heap has grown by a few megabytes, up to twice per second. Its
  * helper threads then take the CPUs from the node and the WAL for 4 ms, which delayed 1% of writes on a two-core
- * machine. A larger heap costs about 50 MB when idle and more under load, so a small budget gets less.
+ * machine. A larger heap costs about 50 MB when idle and more under load, so a small memory budget allows less growth.
  */
 const HEAP_GROWING_PERCENT_MAX = 400;
+/** Each percent of growth requires this much of the memory budget. */
 const BUDGET_BYTES_PER_PERCENT = 4 * MiB;
+/** How much bytecode a function executes before V8 considers optimizing it. */
+const INTERRUPT_BUDGET_BYTES = 12_000;
 
 /**
- * Must be called before the node's modules are loaded.
+ * Turns off lazy compilation, bytecode flushing and pretenuring. Call it before the node's modules are loaded.
  *
  * By default V8 compiles a function on its first call, and discards bytecode that has not run for a while. A newly
  * elected leader would therefore compile the leader code during the failover, which lengthened the write outage from 24
@@ -42,5 +45,5 @@ export function setHeapGrowth(memoryBytes: number): void {
  * to that code, during which a new node or leader is about 15% slower. Only Node 20 has this flag.
  */
 export function optimizeSooner(): void {
-  if (process.versions.node.startsWith('20.')) setFlagsFromString('--interrupt-budget=12000');
+  if (process.versions.node.startsWith('20.')) setFlagsFromString(`--interrupt-budget=${INTERRUPT_BUDGET_BYTES}`);
 }
