@@ -1,14 +1,17 @@
+// Cancels calls and waits with abort signals.
 import { setMaxListeners } from 'node:events';
 import type { Clock } from '../base/clock.js';
 
 /**
  * An AbortController that is its own signal, for one read or write of a single key at a time. Creating a real
- * AbortSignal and listening to it costs more than such a call.
+ * AbortSignal and listening to it costs more than the read or write itself.
+ *
+ * `signal` is not an EventTarget. Only call.ts recognizes it, so it must not be passed to the functions below.
  */
 export class CallAbortController {
   aborted = false;
   readonly signal = this as unknown as AbortSignal;
-  /** Cancels the latest call, unless that is settled. */
+  /** Set by the latest call that received `signal`. It cancels the call, unless the call has already settled. */
   onAbort: (() => void) | undefined;
 
   abort(): void {

@@ -1,6 +1,6 @@
-// The `Cluster` API: lists and changes the nodes of a cluster and the placement of its shards. In this API, a
-// `Configuration` is the list of shards with their nodes, not a Raft configuration. A node's role (voter or learner) is
-// its role in the meta group.
+// The `Cluster` API: administers a cluster's nodes, shards, settings, backups and consistency checks, and reads its
+// event log. In this API, a `Configuration` is the list of shards with their nodes, not a Raft configuration. A node's
+// role (voter or learner) is its role in the meta group.
 
 import { sendBackupControl, validateBackupOptions } from '../../backup/client.js';
 import type { BackupControlRequest } from '../../backup/proto/control.js';
@@ -359,7 +359,7 @@ export interface Cluster {
   controlBackup: ClusterAdmin['controlBackup'];
 }
 
-/** Implements {@link Cluster} by sending membership and placement requests. */
+/** Implements {@link Cluster}. Membership requests also carry most settings, and the status of the backup. */
 export class ClusterAdmin implements Cluster {
   readonly #requests: AdminRequests;
 
@@ -504,7 +504,7 @@ export class ClusterAdmin implements Cluster {
     return lastPointError === undefined ? {} : { lastPointError };
   }
 
-  /** A target that fails must not keep backup from being turned off. */
+  /** Returns the error instead of throwing it, because a failing target must not keep backup from being turned off. */
   async #requestLastPoint(options: CallOptions | undefined): Promise<EraftError | undefined> {
     const timeoutMs = Math.min(LAST_POINT_MS, Math.ceil((options?.timeoutMs ?? Number.POSITIVE_INFINITY) / 2));
     try {
@@ -512,7 +512,8 @@ export class ClusterAdmin implements Cluster {
       return undefined;
     } catch (error) {
       if (!EraftError.is(error)) throw error;
-      return error.code === 'ERAFT_BAD_REQUEST' ? undefined : error; // Backup is off already.
+      const isAlreadyOff = error.code === 'ERAFT_BAD_REQUEST';
+      return isAlreadyOff ? undefined : error;
     }
   }
 
