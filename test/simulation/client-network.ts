@@ -4,7 +4,6 @@
 // A `ProcessClock` stands for one process: `clock.poll(run)` runs an I/O callback in it. In the trace (the run's event
 // log), nodes have positive ids and clients negative ones.
 
-import type { Pool } from '../../ts/base/pool.js';
 import { HandshakeRejectedError } from '../../ts/client/transport/handshake.js';
 import type { Dial, MessageSocket } from '../../ts/client/transport/node-socket.js';
 import type { WebSocketEvents } from '../../ts/client/transport/web-socket.js';
@@ -15,6 +14,7 @@ import { copySlice } from '../../ts/proto/table-reader.js';
 import type { BackendSocket, ConnectionEvents } from '../../ts/server/backends/backend.js';
 import { FrameInbox, INBOX_FULL } from '../../ts/server/frame-inbox.js';
 import type { ServerLimits } from '../../ts/server/limits.js';
+import type { RequestPool } from '../../ts/server/pools.js';
 import type { Trace } from '../../ts/simulation/trace.js';
 import type { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import { type ConnectionOptions, SimulatedConnection } from './connection.js';
@@ -297,7 +297,7 @@ class ServerEnd implements BackendSocket {
     connection: SimulatedWebSocket,
     authorization: string,
     { pausedBytesMax, bufferedBytesMax }: ServerLimits,
-    requestMemory: Pool,
+    requestMemory: RequestPool,
   ) {
     this.#connection = connection;
     this.authorization = authorization;

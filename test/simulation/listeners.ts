@@ -4,7 +4,6 @@ import { EventEmitter } from 'node:events';
 import type { AddressInfo, Server as NetServer } from 'node:net';
 import type { Duplex } from 'node:stream';
 import type { Clock, Random } from '../../ts/base/clock.js';
-import type { Pool } from '../../ts/base/pool.js';
 import { KeyValueClient } from '../../ts/client/key-value-client.js';
 import { LocalTransport } from '../../ts/client/local-transport.js';
 import type { KvNode } from '../../ts/kv/kv-node.js';
@@ -12,6 +11,7 @@ import type { Requester } from '../../ts/kv/requester.js';
 import type { KvService } from '../../ts/kv/service.js';
 import type { BackendHandlers, HttpBackend } from '../../ts/server/backends/backend.js';
 import type { ServerLimits } from '../../ts/server/limits.js';
+import type { RequestPool } from '../../ts/server/pools.js';
 import type { ServerEnvironment } from '../../ts/server/server.js';
 import { Server } from '../../ts/server/server.js';
 import type { DirectReadQueue } from '../../ts/server/threads/direct-read-queue.js';
@@ -36,7 +36,7 @@ export interface ListenersDeps {
 /** The parts of the server that an HTTP backend calls. */
 export interface HttpPort {
   readonly handlers: BackendHandlers;
-  readonly requestMemory: Pool;
+  readonly requestMemory: RequestPool;
 }
 
 export class SimulatedListeners {

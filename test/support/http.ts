@@ -6,7 +6,6 @@ import { connect, type Socket } from 'node:net';
 import { WebSocket } from 'ws';
 import { LIMITS, MiB } from '../../ts/base/limits.js';
 import { SILENT_LOGGER } from '../../ts/base/logger.js';
-import { Pool } from '../../ts/base/pool.js';
 import type {
   BackendHandlers,
   BackendKind,
@@ -19,6 +18,7 @@ import type {
 import { openBackend } from '../../ts/server/backends/open-backend.js';
 import { SocketCount, sharedCounts } from '../../ts/server/common/shared-counts.js';
 import { DEFAULT_SERVER_LIMITS, type ServerLimits } from '../../ts/server/limits.js';
+import { RequestPool } from '../../ts/server/pools.js';
 
 /** The number of listener threads of a server, unless its test sets one. See `with-listener-threads.ts`. */
 export const LISTENER_THREADS = Number(process.env.ERAFT_LISTENER_THREADS ?? 0);
@@ -39,7 +39,7 @@ const DEFAULT_OPTIONS = {
   webSocketPath: '/v1/ws',
   frameBytesMax: LIMITS.clientFrameBytesMax,
   limits: { ...DEFAULT_SERVER_LIMITS, bufferedBytesMax: 32 * MiB, socketsMax: 1_000 },
-  requestMemory: new Pool(64 * MiB),
+  requestMemory: new RequestPool(64 * MiB),
 };
 
 export type BackendOverrides = Partial<BackendOptions & ServerLimits>;

@@ -1,10 +1,11 @@
 // The requests of a WebSocket connection that wait while it is paused.
 
-import { leavesEnoughFree, type Pool } from '../base/pool.js';
+import { leavesEnoughFree } from '../base/pool.js';
 import { splitBundle } from '../proto/bundle.js';
 import { FRAME_HEADER_BYTES } from '../proto/frame.js';
 import { copySlice } from '../proto/table-reader.js';
 import type { ConnectionEvents } from './backends/backend.js';
+import type { RequestPool } from './pools.js';
 
 /** The estimated overhead of one frame or request: its object, its list entry and its callback. */
 export const ITEM_OVERHEAD_BYTES = 256;
@@ -25,7 +26,7 @@ type QueuedFrame = Readonly<{ bytes: Uint8Array; isBinary: boolean; isTruncated:
 export class FrameInbox {
   readonly #bytesMax: number;
   /** The memory limit that all connections share. Queued frames count against it. */
-  readonly #requestMemory: Pool;
+  readonly #requestMemory: RequestPool;
   readonly #deliver: ConnectionEvents['onFrame'];
   #paused = false;
   #isClosed = false;
@@ -36,7 +37,7 @@ export class FrameInbox {
   #heldBytes = 0;
   #truncatedFrames = 0;
 
-  constructor(bytesMax: number, requestMemory: Pool, deliver: ConnectionEvents['onFrame']) {
+  constructor(bytesMax: number, requestMemory: RequestPool, deliver: ConnectionEvents['onFrame']) {
     this.#bytesMax = bytesMax;
     this.#requestMemory = requestMemory;
     this.#deliver = deliver;

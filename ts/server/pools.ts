@@ -1,18 +1,26 @@
 // The memory that WebSocket and HTTP clients share: for requests in flight, and for responses that are not yet read.
 
 import type { Clock } from '../base/clock.js';
+import { EvictingPool } from '../base/evicting-pool.js';
+import { EvictOldest, EvictStalled, type ReadingClient } from '../base/eviction-policies.js';
 import { Pool } from '../base/pool.js';
 import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../base/send-capacity.js';
 import { MINIMUM_RATE, type ServerLimits } from './limits.js';
 
+export class RequestPool extends Pool {
+  /**
+   * What the headers of refused frames hold in all `FrameInbox`es. It is not part of `used`, so that it causes no more
+   * refusals.
+   */
+  usedByRefused = 0;
+}
+
 /** Creates the pools of the WebSocket and HTTP listener, named like their shares of the memory budget. */
 export function createServerPools(limits: ServerLimits, clock: Clock) {
   return {
-    requests: new Pool(limits.bytesInFlightTotalMax),
-    responses: new Pool(limits.unreadBytesTotalMax, {
-      eviction: { kind: 'stalled', afterMs: MINIMUM_RATE.periodMs, progressMin: MINIMUM_RATE.bytes, clock },
-    }),
-    anonymousResponses: new Pool(limits.anonymousBytesTotalMax, { eviction: { kind: 'oldest' } }),
+    requests: new RequestPool(limits.bytesInFlightTotalMax),
+    responses: new EvictingPool(limits.unreadBytesTotalMax, new EvictStalled(MINIMUM_RATE, clock)),
+    anonymousResponses: new EvictingPool(limits.anonymousBytesTotalMax, new EvictOldest<ReadingClient>()),
   };
 }
 

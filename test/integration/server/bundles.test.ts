@@ -2,11 +2,11 @@
 import assert from 'node:assert/strict';
 import { mock, test } from 'node:test';
 import { MiB } from '../../../ts/base/limits.js';
-import { Pool } from '../../../ts/base/pool.js';
 import { WebSocketClient } from '../../../ts/client/transport/web-socket.js';
 import { encodeBundle, splitBundle } from '../../../ts/proto/bundle.js';
 import { readRequestId } from '../../../ts/proto/frame.js';
 import { FrameInbox } from '../../../ts/server/frame-inbox.js';
+import { RequestPool } from '../../../ts/server/pools.js';
 import { authNodeTest, createUserWithToken } from '../../support/access-control.js';
 import { writeFrame } from './fake-node.js';
 
@@ -14,7 +14,7 @@ const BUNDLE = encodeBundle([1, 2, 3].map((id) => writeFrame(id)));
 
 /** Creates an inbox that is paused by every frame that it delivers. */
 function pausingInbox(bytesMax: number, afterPause?: () => void) {
-  const memory = new Pool(MiB);
+  const memory = new RequestPool(MiB);
   const delivered: number[] = [];
   const inbox = new FrameInbox(bytesMax, memory, (frame) => {
     delivered.push(readRequestId(frame));

@@ -6,18 +6,17 @@ import { systemClock } from '../../../ts/base/clock.js';
 import { EraftError } from '../../../ts/base/errors.js';
 import { KiB, MiB } from '../../../ts/base/limits.js';
 import { SILENT_LOGGER } from '../../../ts/base/logger.js';
-import { Pool } from '../../../ts/base/pool.js';
 import { encodeHello } from '../../../ts/proto/connection-frames.js';
 import { readFrameHeader } from '../../../ts/proto/frame.js';
 import type { BackendSocket } from '../../../ts/server/backends/backend.js';
 import { sharedCounts } from '../../../ts/server/common/shared-counts.js';
 import { DEFAULT_SERVER_LIMITS } from '../../../ts/server/limits.js';
-import { createServerPools } from '../../../ts/server/pools.js';
+import { createServerPools, RequestPool } from '../../../ts/server/pools.js';
 import { Server } from '../../../ts/server/server.js';
 import { ConnectionHub } from '../../../ts/server/websocket/connection-hub.js';
 import { FakeNode, HELLO, writeFrame } from './fake-node.js';
 
-function newHub(requestMemory: Pool): ConnectionHub {
+function newHub(requestMemory: RequestPool): ConnectionHub {
   const clock = systemClock({ keepAlive: false });
   const pools = { ...createServerPools(DEFAULT_SERVER_LIMITS, clock), requests: requestMemory };
   const deps = { limits: DEFAULT_SERVER_LIMITS, counts: sharedCounts(), pools, logger: SILENT_LOGGER, clock };
@@ -35,7 +34,7 @@ test('responses of the same turn share one socket write, and those of the next t
     close: () => undefined,
     terminate: () => undefined,
   };
-  const hub = newHub(new Pool(MiB));
+  const hub = newHub(new RequestPool(MiB));
   const node = new FakeNode();
   hub.attach(node);
   const connection = hub.open(socket);
@@ -55,7 +54,7 @@ test('responses of the same turn share one socket write, and those of the next t
 test('the only response is sent at once, but a response waits while another request is in flight', async () => {
   const socketWrites: number[][] = [];
   const noop = (): undefined => undefined;
-  const hub = newHub(new Pool(MiB));
+  const hub = newHub(new RequestPool(MiB));
   const node = new FakeNode();
   hub.attach(node);
   const connection = hub.open({
@@ -76,7 +75,7 @@ test('the only response is sent at once, but a response waits while another requ
 });
 
 test('when some clients flood the server, a request from another client is still admitted', () => {
-  const requestMemory = new Pool(100 * KiB);
+  const requestMemory = new RequestPool(100 * KiB);
   const hub = newHub(requestMemory);
   const node = new FakeNode();
   hub.attach(node);

@@ -1,10 +1,20 @@
 // Tests how a `Pool` is shared between shards, users and connections, and whom it evicts.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { EvictingPool } from '../../../ts/base/evicting-pool.js';
+import {
+  type ClientWithUser,
+  EvictLargest,
+  EvictOldest,
+  EvictStalled,
+  type ReadingClient,
+} from '../../../ts/base/eviction-policies.js';
 import { KiB, MiB } from '../../../ts/base/limits.js';
 import { type Holder, Pool } from '../../../ts/base/pool.js';
 import { sendCapacityOf } from '../../../ts/server/pools.js';
 import { ProcessClock, VirtualTime } from '../../../ts/simulation/virtual-clock.js';
+
+type Client = ReadingClient & ClientWithUser;
 
 /** Takes units until the pool refuses one. Returns how many it admitted. */
 function fill(pool: Pool, holder: Holder): number {
@@ -14,13 +24,10 @@ function fill(pool: Pool, holder: Holder): number {
 }
 
 /** Returns a function that opens a holding of a given size, and the names of those that were evicted. */
-function holdingsOf(pool: Pool) {
+function holdingsOf(pool: EvictingPool<Client>) {
   const evicted: string[] = [];
-  const hold = (name: string, amount: number, holder?: Holder) => {
-    const holding = pool.open(
-      () => evicted.push(name),
-      () => holder,
-    );
+  const hold = (name: string, amount: number, client: Partial<Client> = {}) => {
+    const holding = pool.open({ evict: () => evicted.push(name), progress: () => 0, user: () => undefined, ...client });
     pool.resize(holding, amount);
     return holding;
   };
@@ -53,7 +60,7 @@ test('a connection gets half of what the others leave', () => {
 });
 
 test('a client with no unread responses keeps send capacity when other clients stop reading', () => {
-  const pool = new Pool(4 * MiB);
+  const pool = new EvictingPool<Client>(4 * MiB, { onFull: () => undefined });
   const { hold } = holdingsOf(pool);
   assert.equal(sendCapacityOf(pool, 0), 'any');
   hold('a', 3 * MiB);
@@ -65,7 +72,7 @@ test('a client with no unread responses keeps send capacity when other clients s
 });
 
 test('an eviction is counted once, and closing a holding is not', () => {
-  const pool = new Pool(100);
+  const pool = new EvictingPool<Client>(100, new EvictOldest());
   const { hold, evicted } = holdingsOf(pool);
   const [a, b] = [hold('a', 10), hold('b', 10)];
   pool.close(b);
@@ -74,7 +81,7 @@ test('an eviction is counted once, and closing a holding is not', () => {
 });
 
 test('the oldest holdings make room for a new one, even if that exceeds the capacity alone', () => {
-  const pool = new Pool(100, { eviction: { kind: 'oldest' } });
+  const pool = new EvictingPool<Client>(100, new EvictOldest());
   const { hold, evicted } = holdingsOf(pool);
   const first = hold('a', 40);
   hold('b', 60);
@@ -89,12 +96,12 @@ test('the oldest holdings make room for a new one, even if that exceeds the capa
 test('a full pool evicts only as many stalled holdings as necessary, and spares those that make progress', () => {
   const time = new VirtualTime();
   const clock = new ProcessClock(time);
-  const pool = new Pool(100, { eviction: { kind: 'stalled', afterMs: 1_000, progressMin: 10, clock } });
+  const pool = new EvictingPool<Client>(100, new EvictStalled({ bytes: 10, periodMs: 1_000 }, clock));
   const { hold, evicted } = holdingsOf(pool);
   let readBytes = 0;
-  hold('reader', 50).progress = () => readBytes;
+  hold('reader', 50, { progress: () => readBytes });
   hold('idle', 0);
-  hold('stalled first', 30).progress = () => 0.9 * readBytes;
+  hold('stalled first', 30, { progress: () => 0.9 * readBytes });
   time.runTo(10);
   hold('stalled second', 40);
   time.runTo(500);
@@ -105,18 +112,18 @@ test('a full pool evicts only as many stalled holdings as necessary, and spares 
 });
 
 test('the user that holds the most loses its largest holding', () => {
-  const pool = new Pool(100, { eviction: { kind: 'largest', overdraft: 0 } });
+  const pool = new EvictingPool<Client>(100, new EvictLargest(0, () => 0));
   const { hold, evicted } = holdingsOf(pool);
   const eve = { fairShare: {} };
   hold('admin', 40);
-  hold('eve large', 30, eve);
-  hold('eve small', 20, eve);
-  hold('ada', 20, { fairShare: {} });
+  hold('eve large', 30, { user: () => eve });
+  hold('eve small', 20, { user: () => eve });
+  hold('ada', 20, { user: () => ({ fairShare: {} }) });
   assert.deepEqual(evicted, ['eve large']);
 });
 
-test('one holding at a time may use the overdraft', () => {
-  const pool = new Pool(100, { eviction: { kind: 'largest', overdraft: 500 } });
+test('one holding at a time may exceed the capacity', () => {
+  const pool = new EvictingPool<Client>(100, new EvictLargest(500, () => 0));
   const { hold, evicted } = holdingsOf(pool);
   hold('first', 500);
   hold('small', 90);
@@ -130,9 +137,9 @@ test('one holding at a time may use the overdraft', () => {
 test('holdings that wait for the node are spared, but cannot keep a pool full', () => {
   const time = new VirtualTime();
   const clock = new ProcessClock(time);
-  const pool = new Pool(100, { eviction: { kind: 'stalled', afterMs: 1_000, progressMin: 10, clock } });
+  const pool = new EvictingPool<Client>(100, new EvictStalled({ bytes: 10, periodMs: 1_000 }, clock));
   const { hold, evicted } = holdingsOf(pool);
-  for (const name of ['first', 'second']) hold(name, 5).waitsForNode = () => true;
+  for (const name of ['first', 'second']) hold(name, 5, { waitsForNode: () => true });
   hold('stalled', 100);
   time.runTo(1_500);
   assert.deepEqual(evicted, ['second', 'stalled']);
@@ -141,12 +148,12 @@ test('holdings that wait for the node are spared, but cannot keep a pool full', 
 test('the required progress grows with all that a connection holds', () => {
   const time = new VirtualTime();
   const clock = new ProcessClock(time);
-  const pool = new Pool(100, { eviction: { kind: 'stalled', afterMs: 1_000, progressMin: 10, clock } });
+  const pool = new EvictingPool<Client>(100, new EvictStalled({ bytes: 10, periodMs: 1_000 }, clock));
   const { hold, evicted } = holdingsOf(pool);
   let readBytes = 0;
   const reader = { progress: () => readBytes, progressMin: (held: number) => held / 4 };
-  Object.assign(hold('alone', 30), reader);
-  for (const name of ['first', 'second']) Object.assign(hold(name, 30), reader, { connection: reader });
+  hold('alone', 30, reader);
+  for (const name of ['first', 'second']) hold(name, 30, { ...reader, connection: reader });
   hold('newest', 10);
   readBytes = 10;
   time.runTo(1_500);

@@ -10,8 +10,10 @@
 //          hands the overdraft on once its excess fits again. It is disconnected if that takes too long.
 // Tested:  test/unit/redis/client-memory.test.ts, test/integration/redis/overload.test.ts
 import type { Clock } from '../../base/clock.js';
+import { EvictingPool, type Holding } from '../../base/evicting-pool.js';
+import { type ClientWithUser, EvictLargest } from '../../base/eviction-policies.js';
 import { KiB, MiB } from '../../base/limits.js';
-import { type Holder, type Holding, Pool } from '../../base/pool.js';
+import { type Holder, Pool } from '../../base/pool.js';
 import { UserQueues } from '../../base/user-queues.js';
 
 export const REPLY_BYTES_MAX = 64 * MiB;
@@ -64,11 +66,11 @@ export class MemoryAccount {
   isClosed = false;
   readonly waiters = new Set<Waiter>();
   readonly owner: AccountOwner;
-  readonly holding: Holding;
+  readonly holding: Holding<ClientWithUser>;
 
-  constructor(owner: AccountOwner, pool: Pool) {
+  constructor(owner: AccountOwner, pool: EvictingPool<ClientWithUser>) {
     this.owner = owner;
-    this.holding = pool.open(() => owner.evict(this.evictionReason), owner.user);
+    this.holding = pool.open({ evict: () => owner.evict(this.evictionReason), user: owner.user });
   }
 }
 
@@ -77,7 +79,7 @@ export class ClientMemory {
    * Counts all memory. As a last resort, it evicts connections if memory that was added without asking exceeds
    * `bytesMax`.
    */
-  readonly pool: Pool;
+  readonly pool: EvictingPool<ClientWithUser>;
   readonly bytesMax: number;
   /** Counts only the excess of the connections, and decides which of them must wait. */
   readonly #reservations: Pool;
@@ -97,7 +99,7 @@ export class ClientMemory {
     // it.
     const toleranceMax = Math.max(REPLY_BYTES_MAX, 2 * capacity);
     const tolerance = (): number => Math.min(this.#bytes, toleranceMax);
-    this.pool = new Pool(capacity, { eviction: { kind: 'largest', overdraft: REPLY_BYTES_MAX, tolerance } });
+    this.pool = new EvictingPool(capacity, new EvictLargest(REPLY_BYTES_MAX, tolerance));
     this.bytesMax = capacity + toleranceMax;
     this.#reservations = new Pool(RESERVABLE_FRACTION * capacity);
     this.#clock = clock;

@@ -4,10 +4,11 @@
 // test/integration/server/backend-http.test.ts runs against both. Neither depends on eraft's protocol, which
 // listeners.ts supplies as BackendHandlers.
 
-import type { Holder, Pool } from '../../base/pool.js';
+import type { Holder } from '../../base/pool.js';
 import type { TlsContext } from '../../tls/tls.js';
 import type { SocketCount } from '../common/shared-counts.js';
 import type { ServerLimits } from '../limits.js';
+import type { RequestPool } from '../pools.js';
 
 export type BackendKind = 'uws' | 'ws';
 
@@ -35,7 +36,7 @@ export interface BackendOptions {
    * The thread's memory limit for requests. Partly received bodies and the queued frames of paused connections count
    * against it.
    */
-  readonly requestMemory: Pool;
+  readonly requestMemory: RequestPool;
 }
 
 /** An HTTP request whose headers have arrived. The backend has already rejected conflicting Content-Length headers. */

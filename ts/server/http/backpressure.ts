@@ -1,15 +1,18 @@
 // Charges unread HTTP responses to a pool, which closes the connections of slow clients when it is full.
-import type { Pool } from '../../base/pool.js';
+import type { EvictingPool } from '../../base/evicting-pool.js';
+import type { ReadingClient } from '../../base/eviction-policies.js';
 import type { BackendResponse } from '../backends/backend.js';
 import { progressToKeep } from '../limits.js';
 
 /** Counts `bytes` as unread until the returned function is called. The pool may abort the response. */
-export function holdUnread(pool: Pool, response: BackendResponse, bytes: number): () => void {
-  const holding = pool.open(() => response.destroy());
-  holding.progress = () => response.deliveredBytes ?? 0;
-  holding.progressMin = progressToKeep;
-  holding.connection = response.connection;
-  holding.waitsForNode = () => response.waitsForNode === true;
+export function holdUnread(pool: EvictingPool<ReadingClient>, response: BackendResponse, bytes: number): () => void {
+  const holding = pool.open({
+    evict: () => response.destroy(),
+    progress: () => response.deliveredBytes ?? 0,
+    progressMin: progressToKeep,
+    connection: response.connection,
+    waitsForNode: () => response.waitsForNode === true,
+  });
   pool.resize(holding, bytes);
   return () => pool.close(holding);
 }
@@ -23,7 +26,7 @@ export function holdUnread(pool: Pool, response: BackendResponse, bytes: number)
  * after each part, a client could keep a large chunk by reading one small part per period.
  */
 export async function writeInPieces(
-  pool: Pool,
+  pool: EvictingPool<ReadingClient>,
   response: BackendResponse,
   parts: readonly Uint8Array[],
 ): Promise<void> {

@@ -9,8 +9,9 @@
 import { BACKUP_FRAME_RULES } from '../../backup/service/frame-rules.js';
 import type { Timer } from '../../base/clock.js';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
+import type { Holding } from '../../base/evicting-pool.js';
+import type { ReadingClient } from '../../base/eviction-policies.js';
 import { NumberMap } from '../../base/number-map.js';
-import type { Holding } from '../../base/pool.js';
 import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
 import type { Caller } from '../../kv/auth/access-control.js';
 import { FrameAuditor } from '../../kv/auth/frame-auditor.js';
@@ -447,7 +448,7 @@ class ResponseWriter {
   /** True while the client's requests are not read, because it has too many unread responses. */
   isPaused = false;
   readonly #deps: ConnectionDeps;
-  readonly #unread: Holding;
+  readonly #unread: Holding<ReadingClient>;
   readonly #socket: BackendSocket;
   #pendingFrames: Uint8Array[] = [];
   #pendingBytes = 0;
@@ -461,8 +462,10 @@ class ResponseWriter {
 
   constructor(socket: BackendSocket, deps: ConnectionDeps) {
     this.#deps = deps;
-    this.#unread = deps.pools.responses.open(() => this.#disconnectSlowClient());
-    this.#unread.progress = () => this.#deliveredBytes;
+    this.#unread = deps.pools.responses.open({
+      evict: () => this.#disconnectSlowClient(),
+      progress: () => this.#deliveredBytes,
+    });
     this.#socket = socket;
   }
 
