@@ -21,6 +21,7 @@ function editDistance(a: string, b: string): number {
 export function closestMatch(word: string, candidates: Iterable<string>): string | undefined {
   const lowercase = word.toLowerCase();
   let best: string | undefined;
+  // A candidate is close if it needs at most two edits, or one for every three characters of a longer word.
   let bestDistance = Math.max(2, Math.ceil(word.length / 3)) + 1;
   for (const candidate of candidates) {
     const edits = editDistance(lowercase, candidate.toLowerCase());

@@ -1,13 +1,16 @@
-// Resolves the host names of outgoing connections. While a name server is down, each lookup takes seconds, which is
-// longer than a connection attempt may. So a lookup outlives the attempt that started it, and the next one uses its
-// result.
+// Resolves the host names of outgoing connections, and tells a slow lookup from the later steps of connecting.
+//
+// While a name server is down, a lookup takes seconds, which is longer than the timeout of a connection attempt. So a
+// lookup outlives the attempt that started it, and the next attempt uses its result.
 import dns, { type LookupAddress } from 'node:dns';
 import { isIP, type LookupFunction, type Socket } from 'node:net';
 import { type Clock, systemClock } from './clock.js';
 
 /** How long a connection waits for a lookup before it tries the last good addresses. */
 const LOOKUP_WAIT_MS = 300;
+/** The longest time for which the result of a slow lookup is used without another lookup. */
 const PAUSE_MS_MAX = 5_000;
+/** The number of hosts whose last good addresses are remembered. */
 const NAMES_MAX = 1_024;
 
 type Addresses = readonly LookupAddress[];
@@ -46,8 +49,9 @@ export class HostResolver {
   }
 
   /**
-   * Like `resolve`, but each call starts with the next address. Node stays with the first that accepts a connection,
-   * even if its process is frozen, and gives all but the last only 250 ms.
+   * Like `resolve`, but each call starts with the next address. In a fixed order, Node.js would always use the
+   * first address that accepts a connection, even if its server is frozen. It also allows only the last address more
+   * than 250 ms to connect.
    */
   async resolveForAttempt(host: string): Promise<LookupAddress[]> {
     const addresses = await this.resolve(host);
@@ -96,7 +100,7 @@ export const sharedLookup: LookupFunction = (host, { all }, callback) => {
   );
 };
 
-/** Lets a caller that makes only one attempt start its timeout after the lookup. Rejects if that fails. */
+/** Lets a caller that makes only one attempt start its timeout after the lookup. Rejects if the lookup fails. */
 export async function waitForLookup(host: string): Promise<void> {
   if (isIP(host) === 0) await resolver.resolve(host);
 }

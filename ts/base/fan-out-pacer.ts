@@ -8,7 +8,7 @@ const BYTES_IN_FLIGHT_MAX = 2 * MiB;
 const READS_IN_FLIGHT = { min: 2, initial: 4, max: 256 };
 /** If no read ends for this long, those in flight stop counting, so that they do not hold up the others. */
 const STALL_MS = 1_000;
-/** The limit then grows too, because the next reads may stall as well. */
+/** After a stall, the limit on reads in flight grows by this factor, because the next reads may stall as well. */
 const STALL_FACTOR = 4;
 
 /** Ends a read, with the size of its response if it has one. Further calls do nothing. */

@@ -23,22 +23,26 @@ export const LIMITS = {
   /** The maximum number of commands in a batch, including those inside transactions. */
   batchCommandsMax: 16_384,
   /**
-   * The maximum number of range deletions in a batch. Each may scan `deleteRangeKeysMax` keys and delay other writes.
+   * The maximum number of range deletions in a batch. It is low, because each deletion may scan `deleteRangeKeysMax`
+   * keys while the shard's other writes wait.
    */
   batchRangesMax: 16,
   /**
-   * The maximum number of ranges that a transaction checks. More fail with `ERAFT_BATCH_TOO_LARGE`. Checking them may
-   * read 64 MiB, counting each key, 256 bytes, and a quarter of each value below 16 KiB. Beyond that, it can fail with
-   * `ERAFT_OUT_OF_RANGE`.
+   * The maximum number of range conditions in a transaction. More fail with `ERAFT_BATCH_TOO_LARGE`. If the ranges hold
+   * more keys than the cost budget of one log entry (64 MiB) covers, the transaction can fail with
+   * `ERAFT_OUT_OF_RANGE`. A key costs its length plus 256 bytes, and a value below 16 KiB adds a quarter of its size.
    */
   transactionRangesMax: 64,
   /** The maximum encoded size of a batch. */
   batchBytesMax: 2 * MiB,
   /** The maximum size of a Redis request or transaction, and of the reply to a write, script or transaction. */
   redisBytesMax: 8 * MiB,
-  /** The maximum size of a batch that consists of one Redis request, with its declared keys and its scripts. */
-  redisBatchBytesMax: 9_728 * KiB,
-  /** The maximum size of a client's frame that carries such a batch, or Redis replies. */
+  /**
+   * The maximum size of a batch that consists of one Redis request. It leaves room beyond `redisBytesMax` for the
+   * request's declared keys and scripts, and room within `entryBytesMax` for headers.
+   */
+  redisBatchBytesMax: 9.5 * MiB,
+  /** The maximum size of a frame between a client and a node that carries a Redis request or Redis replies. */
   redisFrameBytesMax: 10 * MiB,
   /** The maximum size of a log entry, which holds the batches that a leader collected in one event-loop turn. */
   entryBytesMax: 10 * MiB,
@@ -66,7 +70,10 @@ export const LIMITS = {
   changeLogBytesMax: 128 * MiB,
   /** How long the change log retains a change, and how long it stays active after the last watch has ended. */
   changeLogRetentionMs: 600_000,
-  /** The maximum size of any other frame between a client and a node, including its header. */
+  /**
+   * The maximum size of a frame between a client and a node, including its header. For Redis requests and replies,
+   * `redisFrameBytesMax` applies instead.
+   */
   clientFrameBytesMax: 4 * MiB,
   /** The maximum size of a frame between two nodes, including its header. */
   peerFrameBytesMax: 16 * MiB,

@@ -19,8 +19,12 @@ export const EMBEDDED_MEMORY_BYTES_MAX = 1024 * MiB;
 export const SIMULATED_MEMORY_BYTES = 4096 * MiB;
 /** A node's peak stays within this multiple of its budget. */
 const PEAK_FACTOR = 1.25;
+/** The `overhead` of a budget is a fixed size plus a fraction of the budget. */
+const OVERHEAD = { fixedBytes: 80 * MiB, fraction: 1 / 8 };
+/** A server's default budget. A limit is set for this process, whereas a machine may be shared with other programs. */
+const DEFAULT_FRACTION = { ofLimit: 1 / 2, ofMachine: 1 / 8 };
 
-/** Holds a frame of the maximum size, with its overhead. */
+/** The smallest shares that hold a frame of the maximum size, with a margin for what is charged beyond its bytes. */
 const ONE_FRAME_MIB = (LIMITS.clientFrameBytesMax + 64 * KiB) / MiB;
 const ONE_REDIS_FRAME_MIB = (LIMITS.redisFrameBytesMax + 1024 * KiB) / MiB;
 
@@ -78,7 +82,7 @@ export const MEMORY_SHARES = {
 export type MemoryShares = Readonly<Record<keyof typeof MEMORY_SHARES | 'cache' | 'overhead', number>>;
 
 export function memoryShares(memoryBytes: number): MemoryShares {
-  const overhead = 80 * MiB + Math.floor(memoryBytes / 8);
+  const overhead = OVERHEAD.fixedBytes + Math.floor(OVERHEAD.fraction * memoryBytes);
   const available = memoryBytes - overhead;
   const shares = Object.entries(MEMORY_SHARES).map(([name, { percent, min, max }]) => {
     const bytes = Math.min(Math.max((available * percent) / 100, min * MiB), max * MiB);
@@ -118,12 +122,14 @@ function availableMemory(): AvailableMemory {
   return { machineBytes, limitBytes: limitBytes < machineBytes ? limitBytes : undefined };
 }
 
-/** Returns the default budget of each of `parts` nodes that together take as much as one server. */
-export function defaultMemoryBytes(parts = 1, { machineBytes, limitBytes } = availableMemory()): number {
-  const total = limitBytes === undefined ? machineBytes / 8 : limitBytes / 2;
-  return Math.max(MEMORY_BYTES_MIN, Math.floor(total / parts / MiB) * MiB);
+/** Returns the default budget of a server, divided by `divisor`, for example among the nodes of a local cluster. */
+export function defaultMemoryBytes(divisor = 1, { machineBytes, limitBytes } = availableMemory()): number {
+  const total =
+    limitBytes === undefined ? DEFAULT_FRACTION.ofMachine * machineBytes : DEFAULT_FRACTION.ofLimit * limitBytes;
+  return Math.max(MEMORY_BYTES_MIN, Math.floor(total / divisor / MiB) * MiB);
 }
 
+/** Returns the default budget of an embedded store: half the default of a server, up to a maximum. */
 export function embeddedMemoryBytes(available = availableMemory()): number {
   return Math.min(defaultMemoryBytes(2, available), EMBEDDED_MEMORY_BYTES_MAX);
 }

@@ -13,8 +13,10 @@ export function groupsOf<T>(items: readonly T[], size: number): T[][] {
 }
 
 /**
- * Copies options that are read later, so that their caller may change them meanwhile. A logger, instances of classes
- * and invalid options stay as they are.
+ * Copies options that are read later, so that their caller may change them meanwhile. Only arrays and plain objects
+ * are copied. The option `logger` is not, because a logger may keep state in its own fields.
+ *
+ * @param depth - The levels of objects to copy. The default covers the options and their sections, such as `tls`.
  */
 export function copyOptions<T>(options: T, depth = 2): T {
   if (Array.isArray(options)) return [...options] as T;

@@ -19,6 +19,11 @@ function readProcNumber(file: string, label: string): number | undefined {
 const OPEN_FILES_MIN = 256;
 /** The descriptors for Node.js itself, the WAL, snapshots and established connections to peers. */
 const FIXED_DESCRIPTORS = 96;
+/** These shares are fractions of the limit, up to a number of descriptors. */
+const STORE_SHARE = { fraction: 1 / 4, max: 1024 };
+const HANDSHAKE_SHARE = { fraction: 1 / 16, max: 64 };
+/** Clients get this much of what remains. The rest is for a long WAL, a large cluster and an embedding application. */
+const CLIENT_FRACTION = 0.75;
 
 /** Returns the limit on open files. Infinite if it is unknown. */
 export function openFilesLimit(): number {
@@ -35,15 +40,16 @@ export interface DescriptorShares {
   readonly clients: number;
 }
 
-/**
- * Divides the limit on open files, so that connections are refused before the storage lacks a descriptor. A quarter of
- * what remains for clients is left unassigned, for a long WAL, a large cluster and an embedding application.
- */
+/** Divides the limit on open files, so that connections are refused before the storage lacks a descriptor. */
 export function descriptorShares(limit = openFilesLimit()): DescriptorShares {
   const usable = Math.max(limit, OPEN_FILES_MIN);
-  const store = Math.min(1024, Math.floor(usable / 4));
-  const peerHandshakes = Math.min(64, Math.floor(usable / 16));
-  return { store, peerHandshakes, clients: Math.floor((usable - FIXED_DESCRIPTORS - store - peerHandshakes) * 0.75) };
+  const store = Math.min(STORE_SHARE.max, Math.floor(usable * STORE_SHARE.fraction));
+  const peerHandshakes = Math.min(HANDSHAKE_SHARE.max, Math.floor(usable * HANDSHAKE_SHARE.fraction));
+  return {
+    store,
+    peerHandshakes,
+    clients: Math.floor((usable - FIXED_DESCRIPTORS - store - peerHandshakes) * CLIENT_FRACTION),
+  };
 }
 
 /** @throws EraftError ERAFT_CONFIG if the limit on open files is too low for a node. */
@@ -87,8 +93,8 @@ export function residentMemoryLimit(): number {
 }
 
 /**
- * Like `process.memoryUsage`, but returns no figures if the process has run out of file descriptors. Reading them needs
- * one, and such a node must still report its status.
+ * Like `process.memoryUsage`, but returns no figures if the process has run out of file descriptors. Reading the
+ * figures needs a descriptor, and a node that has none must still report its status.
  */
 export function memoryUsage(): Partial<NodeJS.MemoryUsage> {
   try {

@@ -11,9 +11,11 @@ const LONG_INTEGER_BYTES = 9;
 const STARTS_MAX = 4;
 /** A control character other than a tab or line break, or the replacement for bytes that are not UTF-8. */
 const NOT_TEXT = /[^\P{Cc}\t\n\r]|\ufffd/u;
+/** The characters that are escaped in the text form: unprintable ones, and all white space except the space. */
 const INVISIBLE = /[\p{C}\p{Default_Ignorable_Code_Point}]|(?! )\p{Z}/gu;
 /** A namespace ends with a separator, so that `tags[1]` is not a tuple. */
 const TUPLE_TEXT = /^((?:[^[\\\p{C}]*[^[\\\p{C}\p{L}\p{N}])?)\[(.*)\]$/su;
+/** A quoted string or a bare word, with the comma after it. A trailing comma does not match. */
 const ELEMENT = /\s*("(?:[^"\\]|\\.)*"|[^\s,"]+)\s*(?:,(?!\s*$)|$)/gy;
 const NUMBER = /^-?(?:\d+(?:\.\d+)?(?:e[+-]?\d+)?|Infinity)$/;
 
@@ -24,6 +26,7 @@ const toHex = (bytes: readonly number[]): string => bytes.map((byte) => byte.toS
 const fromHex = (hex: string): number[] => (hex.match(/../g) ?? []).map((pair) => Number.parseInt(pair, 16));
 const invert = (bytes: readonly number[]): number[] => bytes.map((byte) => byte ^ 0xff);
 const flipSign = ([first = 0, ...rest]: readonly number[]): number[] => [first ^ 0x80, ...rest];
+/** Strings and byte strings end with 0x00, so a zero within them is escaped as 0x00 0xff. */
 const terminated = (bytes: readonly number[]): number[] => [
   ...bytes.flatMap((byte) => (byte === 0 ? [0, 0xff] : byte)),
   0,
@@ -51,6 +54,7 @@ function encodeElement(text: string): number[] | undefined {
     if (/^-?\d{16,}$/.test(text) && String(Number(text)) !== text) return undefined;
     const view = new DataView(new ArrayBuffer(8));
     view.setFloat64(0, Number(text) + 0); // Adding 0 normalizes -0, as the codec does.
+    // Both transformations make the bytes of doubles sort in numeric order.
     return [CODE.double, ...(Number(text) < 0 ? invert : flipSign)([...new Uint8Array(view.buffer)])];
   }
   try {
