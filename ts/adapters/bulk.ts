@@ -1,4 +1,5 @@
-// Bulk operations for the adapters. They accept any number of keys in any shards, and are not atomic.
+// The reads and writes that the adapters share. The bulk ones accept any number of keys in any shards, and are not
+// atomic.
 
 import { EraftError } from '../base/errors.js';
 import { wrongType } from '../base/known-options.js';

@@ -58,6 +58,7 @@ export class KeyvEraft extends EventEmitter {
 
   /** The namespace, which Keyv sets. Its calls do not say which instance made them, so an adapter has only one. */
   get namespace(): string {
+    // It is undefined until Keyv sets it, but the type of Keyv's optional property does not allow that value.
     return this.#namespace as string;
   }
 

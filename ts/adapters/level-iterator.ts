@@ -21,7 +21,7 @@ type StoredEntry = Entry<Uint8Array, Uint8Array | undefined>;
 type LevelEntry = [key: Uint8Array | undefined, value: Uint8Array | undefined];
 
 /** Pages start small and grow: a caller that seeks often needs few entries, and a sequential reader needs many. */
-const PAGE_ENTRIES = { first: 64, max: 4_096 };
+const PAGE_ENTRIES = { first: 64, growthFactor: 4, max: 4_096 };
 /** An iterator stops reading ahead for its first page at this size. */
 const FIRST_PAGE_BYTES = 128 * 1024;
 
@@ -164,7 +164,7 @@ export class LevelIterator extends AbstractIterator<object, Uint8Array, Uint8Arr
   async #fetchPage(minEntries: number): Promise<void> {
     if (this.#remaining === undefined) return;
     const limit = Math.min(Math.max(minEntries, this.#nextPageEntries), PAGE_ENTRIES.max, this.limit - this.count);
-    this.#nextPageEntries = 4 * limit;
+    this.#nextPageEntries = PAGE_ENTRIES.growthFactor * limit;
     // Take only the scan's first page. Without one, the range is exhausted.
     for await (const page of (await this.#snapshot).scan({ ...this.#remaining, limit }).pages())
       return this.#setPage(page);
