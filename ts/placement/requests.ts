@@ -5,6 +5,7 @@ import { confStateOf } from '../proto/group-conf.js';
 import {
   type AutoSplitRequest,
   areSameNodes,
+  DEFAULT_REPLICATION_FACTOR,
   type PlacementRequest,
   type WireConfiguration,
 } from '../proto/placement.js';
@@ -15,7 +16,7 @@ import { FIRST_SHARD } from './shard-map-cache.js';
 import { base64ToLatin1Key, checkAutoSplit, checkShardLimit } from './split-rules.js';
 import type { SystemKeys } from './system-keys.js';
 import { assertMoveKeepsTolerance, assertToleranceKept, assertUnpinningKeepsTolerance } from './tolerance-check.js';
-import { DEFAULT_REPLICATION_FACTOR, type PlacementView, type PlacementViewDeps } from './view.js';
+import type { PlacementView, PlacementViewDeps } from './view.js';
 
 export type RequestCallback = (outcome: EraftError | WireConfiguration) => void;
 

@@ -1,15 +1,13 @@
 import { GiB } from '../base/limits.js';
 import type { ShardDescriptor } from '../proto/control-messages.js';
 import { confStateOf, type GroupConf } from '../proto/group-conf.js';
-import type { WireConfiguration, WireShardInfo } from '../proto/placement.js';
+import { DEFAULT_REPLICATION_FACTOR, type WireConfiguration, type WireShardInfo } from '../proto/placement.js';
 import { effectiveSplitLimits } from '../proto/splitting.js';
 import type { LayoutHistory } from './layout-history.js';
 import type { PlacementOverrides } from './overrides.js';
 import type { PlanNode } from './plan-input.js';
 import { FIRST_SHARD, type ShardMapCache } from './shard-map-cache.js';
 import type { PlanInput } from './tolerance-check.js';
-
-export const DEFAULT_REPLICATION_FACTOR = 3;
 
 /** The facts about the cluster on which placement depends. */
 export interface ClusterFacts {

@@ -16,6 +16,8 @@ import {
 import { type ExceededLimit, isOrigin, type ShardOrigin, SPLIT_LIMIT_MAX } from './splitting.js';
 import { malformed } from './table-reader.js';
 
+export const DEFAULT_REPLICATION_FACTOR = 3;
+
 /**
  * Sent by the leader of the shard [start, end), which has exceeded a split limit, to request a split at `key`. Without
  * a `key`, it only checks whether a split would be allowed.

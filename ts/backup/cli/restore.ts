@@ -48,9 +48,10 @@ const parseSpace = (text: string): number =>
 const HELP = `
 With --dir or --config, it creates the data directory for one node of a new cluster.
 Its temporary files go to TMPDIR, which needs space for the backup.
-With --prefix or --all, it writes to a running cluster, in as many parts as the space in TMPDIR requires.
-That needs --merge or --replace, and for a location --at, except with --all in an empty cluster, which also
-receives the users. It prints how to resume it.`;
+With --prefix or --all, it writes to a running cluster, in as many subranges as the space in TMPDIR requires.
+Add --merge or --replace, and --at if the source is a backup location.
+With --all and an empty cluster, those options are not needed, and the users are restored too.
+A restore that fails midway prints how to resume it.`;
 
 export function addRestoreCommand(program: CliCommand): void {
   const command = program

@@ -21,6 +21,7 @@ import {
   type Backup,
   describePoint,
   fetchBackup,
+  type LocalChain,
   pointToJson,
   requireCurrentUsers,
   type SourceFlags,
@@ -130,9 +131,9 @@ function explainDiskError(cause: unknown, dir: string, dirSetting: string): unkn
   });
 }
 
-/** @param options.isTemporary - The directory only serves as a source of keys, so it needs no locks. */
+/** @param options.isTemporary - The directory is only a source of keys, so the locks that clients held are dropped. */
 export async function createDataDir(
-  { full, increments, snapshots }: Pick<Backup, 'full' | 'increments' | 'snapshots'>,
+  { full, increments, snapshots }: LocalChain,
   { dataDir: dir, id, nodeIds, bootstrapId }: Destination,
   options: {
     readonly keepRemainingTtls: boolean | undefined;
@@ -156,13 +157,12 @@ export async function createDataDir(
   }
 }
 
-function formatResult(backup: Backup, { dataDir, id, nodeIds }: Destination): string {
-  const { keys, revision } = backupTotals(backup.snapshots);
-  const [contents, sameSource] = backup.isFromLocation
-    ? [describePoint(backup), `with --at ${pointToJson(backup).time}`]
-    : [`${formatCount(keys, 'key')}, revision ${revision}, from ${describePoint(backup)}`, 'from the same file'];
+function formatResult({ point, snapshots }: Backup, { dataDir, id, nodeIds }: Destination): string {
+  const { keys, revision } = backupTotals(snapshots);
+  const totals = point.kind === 'file' ? `${formatCount(keys, 'key')}, revision ${revision}, from ` : '';
+  const sameSource = point.kind === 'file' ? 'from the same file' : `with --at ${pointToJson(point).time}`;
   const hint = nodeIds.length === 1 ? '' : `. Restore the other nodes ${sameSource} before you start any of them`;
-  return `restored ${contents} into ${dataDir} for node ${id} of a new cluster${hint}`;
+  return `restored ${totals}${describePoint(point)} into ${dataDir} for node ${id} of a new cluster${hint}`;
 }
 
 /** Estimates the size for the status line. Errors are ignored, because the storage engine is changing the files. */
@@ -186,9 +186,9 @@ export async function restoreIntoDataDir(
   requireCurrentUsers(backup.snapshots, flags);
   const options = { keepRemainingTtls: flags.keepRemainingTtls, isTemporary: false };
   const describe = () =>
-    `restoring ${describePoint(backup)}: ${formatBytes(directoryBytes(destination.dataDir))} written`;
+    `restoring ${describePoint(backup.point)}: ${formatBytes(directoryBytes(destination.dataDir))} written`;
   await withStatusLine(io, describe, createDataDir(backup, destination, options));
-  const result = { point: pointToJson(backup), dataDir: destination.dataDir, node: destination.id };
+  const result = { point: pointToJson(backup.point), dataDir: destination.dataDir, node: destination.id };
   await writeResultLine(io, flags, result, formatResult(backup, destination));
   await reportReadLeases(backup.snapshots, io);
   return EXIT.ok;

@@ -7,7 +7,7 @@ import { toFileError } from '../target/directory-target.js';
 import type { BackupFiles } from './source.js';
 
 export interface FilteredChain {
-  /** The full backup, and then the incremental backups. Undefined if they would have exceeded the limit. */
+  /** The full backup, and then the incremental backups. Undefined if they would have exceeded `bytesMax`. */
   readonly paths: readonly string[] | undefined;
   /** Keys of the range in any order, `SAMPLES_PER_LIMIT` for each `bytesMax` of its data. */
   readonly samples: Buffer[];
@@ -15,6 +15,7 @@ export interface FilteredChain {
   readonly users: Uint8Array | undefined;
 }
 
+/** How many keys are sampled per `bytesMax` of data. The number of samples thus also measures the data. */
 export const SAMPLES_PER_LIMIT = 256;
 
 /**

@@ -18,9 +18,8 @@ import type { Client } from '../../client/client.js';
 import type { KeyValue } from '../../client/key-value.js';
 import { KeyValueClient } from '../../client/key-value-client.js';
 import { boundsOf } from '../../client/range.js';
-import { prepareCluster } from './empty-cluster.js';
-import { type Part, unpackParts } from './parts.js';
 import { noCounts, RangeRestore, type RestoreCounts } from './range-restore.js';
+import { raiseRevisions, restoreShards, restoreUsers } from './replacement-cluster.js';
 import {
   type BackupFiles,
   describePoint,
@@ -31,6 +30,7 @@ import {
   type SourcePoint,
   withBackupFiles,
 } from './source.js';
+import { type Subrange, unpackSubranges } from './subranges.js';
 
 export interface RunningClusterFlags extends ClientFlags, KeyPrefixFlags, SourceFlags {
   readonly keepRemainingTtls?: boolean;
@@ -80,10 +80,10 @@ async function hasKeys(store: KeyValue, range: KeyRange): Promise<boolean> {
 }
 
 function formatCounts({ locked, conflicts, ...counts }: RestoreCounts): string {
-  const parts = Object.entries(counts).map(([name, count]) => `${count.toLocaleString('en-US')} ${name}`);
-  if (locked > 0) parts.push(`${formatCount(locked, 'held lock')} skipped`);
-  if (conflicts > 0) parts.push(formatCount(conflicts, 'conflict'));
-  return parts.join(', ');
+  const phrases = Object.entries(counts).map(([name, count]) => `${count.toLocaleString('en-US')} ${name}`);
+  if (locked > 0) phrases.push(`${formatCount(locked, 'held lock')} skipped`);
+  if (conflicts > 0) phrases.push(formatCount(conflicts, 'conflict'));
+  return phrases.join(', ');
 }
 
 function howToResume(flags: readonly string[] = []): string {
@@ -119,29 +119,36 @@ class RunningClusterRestore {
     // The changes of an earlier call remain, and everything else is counted again.
     const { created, overwritten, deleted } = this.#counts;
     this.#counts = { ...noCounts(), ...(!dryRun && { created, overwritten, deleted }) };
-    const parts = unpackParts(files, this.#range, { dir, spaceBytes, keepRemainingTtls, onStep, notify: this.#notify });
-    await withStatusLine(this.#io, () => `${dryRun ? 'dry run: ' : ''}${describe()}`, this.#copy(parts, point));
+    const subranges = unpackSubranges(files, this.#range, {
+      dir,
+      spaceBytes,
+      keepRemainingTtls,
+      onStep,
+      notify: this.#notify,
+    });
+    await withStatusLine(this.#io, () => `${dryRun ? 'dry run: ' : ''}${describe()}`, this.#copy(subranges, point));
     return await this.#report(point);
   }
 
-  async #copy(parts: AsyncIterable<Part>, point: SourcePoint): Promise<void> {
+  async #copy(subranges: AsyncIterable<Subrange>, point: SourcePoint): Promise<void> {
     const client = this.#client;
     const counts = this.#counts;
     const { replace = false, dryRun = false } = this.#flags;
     let { first } = this.#range;
-    for await (const part of parts) {
-      // Nothing is deleted before the backup is known to have a key, so leading parts without one join the next.
-      if (this.#resumeFlags === undefined && !part.isLast && !(await hasKeys(part.store, part.range))) continue;
-      this.#resumeFlags ??= await this.#begin(part, point);
+    for await (const subrange of subranges) {
+      // Nothing is deleted before the backup is known to have a key, so leading empty subranges join the next.
+      if (this.#resumeFlags === undefined && !subrange.isLast && !(await hasKeys(subrange.store, subrange.range)))
+        continue;
+      this.#resumeFlags ??= await this.#begin(subrange, point);
       const options = {
-        range: { first, end: part.range.end },
+        range: { first, end: subrange.range.end },
         counts,
         replace,
         dryRun,
         nowMs: () => performance.now(),
       };
-      await new RangeRestore(part.store, client, KeyValueClient.redisCommandsOf(client), options).run();
-      first = part.range.end;
+      await new RangeRestore(subrange.store, client, KeyValueClient.redisCommandsOf(client), options).run();
+      first = subrange.range.end;
     }
   }
 
@@ -149,25 +156,25 @@ class RunningClusterRestore {
    * Checks that the restore is what the user meant, records its event, and prepares a cluster that takes the place of
    * another. Returns the options that resume the restore.
    */
-  async #begin(part: Part, point: SourcePoint): Promise<string[]> {
+  async #begin(subrange: Subrange, point: SourcePoint): Promise<string[]> {
     const client = this.#client;
     const { all, prefix, merge, replace = false, dryRun, at, fromOtherCluster } = this.#flags;
-    const origin = part.snapshots.find(({ cluster }) => cluster !== undefined)?.cluster ?? 'unknown';
+    const origin = subrange.snapshots.find(({ cluster }) => cluster !== undefined)?.cluster ?? 'unknown';
     const isEmpty = !(await hasKeys(client, this.#range));
     if (!isEmpty) requireModeAndTime(this.#source, this.#flags); // Keys may have been written during the download.
     const isNewCluster = all === true && isEmpty && origin !== client.clusterId;
-    if (isNewCluster) requireCurrentUsers(part.snapshots, this.#flags);
+    if (isNewCluster) requireCurrentUsers(subrange.snapshots, this.#flags);
     const mismatch = await this.#describeMismatch(origin, point);
     if (mismatch !== undefined && !isNewCluster) await this.#checkForeignOrigin(mismatch, isEmpty);
     // With the wrong backup or time, --replace would only delete keys.
-    if (!(isNewCluster && part.users) && !(await hasKeys(part.store, part.range)))
+    if (!(isNewCluster && subrange.users) && !(await hasKeys(subrange.store, subrange.range)))
       throw new UsageError(
         'there is nothing to restore',
         `${describePoint(point)} has no unexpired keys${all ? '' : ` with the prefix ${JSON.stringify(prefix)}`}`,
         'check the prefix, or choose a time or a backup from before the keys were deleted',
       );
     const resumeFlags = [
-      ...(at === undefined && point.isFromLocation ? [`--at ${pointToJson(point).time}`] : []),
+      ...(at === undefined && point.kind === 'location' ? [`--at ${pointToJson(point).time}`] : []),
       ...(merge || replace ? [] : ['--merge']),
       ...(mismatch === undefined || fromOtherCluster ? [] : ['--from-other-cluster']),
     ];
@@ -178,26 +185,45 @@ class RunningClusterRestore {
     this.#notify(
       `restoring ${describePoint(point)} of cluster ${origin}. If this is interrupted, ${howToResume(resumeFlags)}`,
     );
-    await prepareCluster(client, part, isEmpty, this.#notify);
+    await this.#prepareAsReplacement(subrange, isEmpty);
     return resumeFlags;
   }
 
+  /** Restores as much of the original cluster's metadata as the user's permissions and the existing keys allow. */
+  async #prepareAsReplacement({ snapshots, users }: Subrange, isEmpty: boolean): Promise<void> {
+    const client = this.#client;
+    if (!(await client.users.whoami()).admin) {
+      this.#notify('warning: only an administrator can restore users and raise revisions, so only keys are restored');
+      return;
+    }
+    await raiseRevisions(client, snapshots);
+    if (!isEmpty) {
+      this.#notify(
+        'warning: the cluster has keys, so this run does not restore users or shards. They are restored only while the cluster is empty',
+      );
+      return;
+    }
+    await restoreShards(client, snapshots, this.#notify);
+    if (users !== undefined) await restoreUsers(client, users, this.#notify);
+  }
+
   /** Says why the backup may not be this cluster's. A copy of a data directory has the same id, but another history. */
-  async #describeMismatch(
-    origin: string,
-    { historyId, isAfterFork, madeBy }: SourcePoint,
-  ): Promise<string | undefined> {
+  async #describeMismatch(origin: string, point: SourcePoint): Promise<string | undefined> {
     const { clusterId, cluster } = this.#client;
     if (origin !== clusterId)
       return `the backup is from cluster ${origin}, but the endpoints belong to cluster ${clusterId}`;
-    if (isAfterFork) return 'the restore point may be that of a copy of this cluster';
-    if (madeBy !== undefined)
+    if (point.kind === 'file') {
+      const { madeBy } = point;
+      if (madeBy === undefined) return undefined;
       return await cluster.controlBackup({ type: 'checkOrigin', ...madeBy }).then(
         () => undefined,
         (error) =>
           `the file may be from a copy of this cluster: node ${madeBy.node} made it, but ${errorMessage(error)}`,
       );
-    if (historyId === undefined || this.#flags.history !== undefined) return undefined;
+    }
+    const { historyId, isAfterFork } = point;
+    if (isAfterFork) return 'the restore point may be that of a copy of this cluster';
+    if (this.#flags.history !== undefined) return undefined;
     const history = (await cluster.backupStatus().catch(() => null))?.history; // The user may lack the permission.
     if (history === undefined || history === historyId) return undefined;
     return `the backup has history ${historyId}, but the cluster writes history ${history}, so it may be that of a copy`;
@@ -212,7 +238,7 @@ class RunningClusterRestore {
         'this cluster has keys in the selection, which the restore would overwrite or delete',
         'check the source and the endpoints. If both are right, add --from-other-cluster',
       );
-    const advice = 'Once the selection has keys, also to resume this restore, it needs --from-other-cluster';
+    const advice = 'Once the selection has keys, repeating or resuming this restore needs --from-other-cluster';
     await write(this.#io.stderr, `eraft: warning: ${summary}. ${advice}\n`);
   }
 

@@ -15,6 +15,7 @@ import type { BackupOrigin } from '../proto/content.js';
 import { type Chain, ChainLoader, type FoundPoint } from '../target/chain-loader.js';
 import { toFileError } from '../target/directory-target.js';
 import { openBackupTarget } from '../target/location.js';
+import type { RestorePoint } from '../target/object-format.js';
 import { coverageOf } from '../target/point-index.js';
 import { parseTime } from './time.js';
 
@@ -24,26 +25,34 @@ export interface SourceFlags {
   readonly allowOutdatedUsers?: boolean;
 }
 
-/** The state that is restored. */
-export interface SourcePoint {
-  readonly isFromLocation: boolean;
-  /** Only a location records it. */
-  readonly historyId?: string;
-  /** Only a file records it. */
-  readonly madeBy?: BackupOrigin | undefined;
-  /** Set if two copies of the cluster were writing the history, so that the point may be that of either. */
-  readonly isAfterFork?: boolean;
-  /** The Unix times between which the state was captured. A file records only `timeMs`, and a Raft snapshot neither. */
-  readonly startedAtMs?: number;
-  readonly timeMs: number | undefined;
+/** The state that is restored. Times are Unix milliseconds. */
+export type SourcePoint = LocationPoint | FilePoint;
+
+interface LocationPoint extends Pick<RestorePoint, 'startedAtMs' | 'timeMs'> {
+  readonly kind: 'location';
+  readonly historyId: string;
+  /** True if two copies of the cluster were writing the history, so that the point may be that of either. */
+  readonly isAfterFork: boolean;
 }
 
-export interface Backup extends SourcePoint {
+/** The state in a file or pipe. A plain Raft snapshot records neither its time nor its origin. */
+interface FilePoint {
+  readonly kind: 'file';
+  readonly timeMs: number | undefined;
+  readonly madeBy: BackupOrigin | undefined;
+}
+
+/** A chain whose files are on this machine. */
+export interface LocalChain {
   /** The paths of the full backup and of the incremental backups after it. */
   readonly full: string;
   readonly increments: readonly string[];
   /** The contents of the last file, whose headers have the feature level and the settings of the restore point. */
   readonly snapshots: readonly InspectedSnapshot[];
+}
+
+export interface Backup extends LocalChain {
+  readonly point: SourcePoint;
 }
 
 /** A full backup and the incremental backups after it, which can be read repeatedly. */
@@ -59,12 +68,14 @@ const STDIN_PATHS = ['-', '/dev/stdin', '/dev/fd/0'];
 /** A working continuous backup makes restore points at least this often, unless the store is idle. */
 const POINT_AGE_MAX_MS = 60_000;
 
-export function describePoint({ isFromLocation, timeMs }: SourcePoint): string {
+export function describePoint({ kind, timeMs }: SourcePoint): string {
   if (timeMs === undefined) return 'the backup';
-  return `${isFromLocation ? 'the restore point' : 'the backup of'} ${formatTime(timeMs)}`;
+  return `${kind === 'location' ? 'the restore point' : 'the backup of'} ${formatTime(timeMs)}`;
 }
 
-export function pointToJson({ timeMs, startedAtMs }: SourcePoint) {
+export function pointToJson(point: SourcePoint) {
+  const { timeMs } = point;
+  const startedAtMs = point.kind === 'location' ? point.startedAtMs : undefined;
   return { time: timeMs === undefined ? undefined : formatTime(timeMs), timeMs, startedAtMs };
 }
 
@@ -93,7 +104,7 @@ export async function inspectFile(path: string, name = path): Promise<readonly I
 async function backupOfFile(path: string, name = path): Promise<Backup> {
   const snapshots = await inspectFile(path, name);
   const { createdAtMs: timeMs, origin: madeBy } = snapshots[0] ?? {};
-  return { full: path, increments: [], snapshots, isFromLocation: false, timeMs, madeBy };
+  return { full: path, increments: [], snapshots, point: { kind: 'file', timeMs, madeBy } };
 }
 
 /** Saves the input first, because a backup is read twice: to verify it and to restore it. */
@@ -197,8 +208,8 @@ function withChain<T>(loader: ChainLoader, found: FoundPoint, io: Io, use: (file
   return loader.withChain(found, (chain) => use(filesOfChain(loader, chain)), onDamage).catch(withLocationAdvice);
 }
 
-const sourcePointOf = ({ index, historyId, point: { startedAtMs, timeMs } }: FoundPoint) => ({
-  isFromLocation: true,
+const sourcePointOf = ({ index, historyId, point: { startedAtMs, timeMs } }: FoundPoint): LocationPoint => ({
+  kind: 'location',
   historyId,
   isAfterFork: timeMs >= (index.histories.get(historyId)?.forkedAtMs ?? Number.POSITIVE_INFINITY),
   startedAtMs,
@@ -215,7 +226,7 @@ async function download(location: string, flags: SourceFlags, io: Io, temporary:
     });
     const [full = '', ...increments] = files.names.map((name) => join(dir, name));
     const snapshots = await inspectFile(increments.at(-1) ?? full, files.names.at(-1));
-    return { full, increments, snapshots, ...sourcePointOf(found) };
+    return { full, increments, snapshots, point: sourcePointOf(found) };
   });
 }
 
@@ -244,7 +255,7 @@ export async function withBackupFiles<T>(
     const name = basename(backup.full);
     return await use(
       withProgress([name], statSync(path).size, (read) => read(name, createReadStream(path))),
-      backup,
+      backup.point,
     );
   }
   const { loader, found } = await findPoint(source, flags, io);
@@ -269,10 +280,11 @@ export async function fetchBackup(
   if (flags.history !== undefined)
     throw new UsageError('--history needs a backup location', 'a file holds only one state', 'remove --history');
   const backup = await backupOfFileOrPipe(source, io, temporary);
-  if (atMs === undefined || (backup.timeMs !== undefined && backup.timeMs <= atMs)) return backup;
+  const { timeMs } = backup.point;
+  if (atMs === undefined || (timeMs !== undefined && timeMs <= atMs)) return backup;
   throw new UsageError(
     `the file cannot be restored to ${formatTime(atMs)}`,
-    `it holds only one state, from ${backup.timeMs === undefined ? 'an unknown time' : formatTime(backup.timeMs)}`,
+    `it holds only one state, from ${timeMs === undefined ? 'an unknown time' : formatTime(timeMs)}`,
     'use an older file or the location of a continuous backup, or remove --at',
   );
 }

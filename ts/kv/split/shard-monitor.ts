@@ -4,10 +4,9 @@ import { mayVote } from '../../base/labels.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { NodeLimits } from '../../multiraft/options.js';
 import { sizeSplitLimit } from '../../placement/split-rules.js';
-import { DEFAULT_REPLICATION_FACTOR } from '../../placement/view.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { isDecommissioning } from '../../proto/group-conf.js';
-import { encodePlacementRequest } from '../../proto/placement.js';
+import { DEFAULT_REPLICATION_FACTOR, encodePlacementRequest } from '../../proto/placement.js';
 import {
   type BlockedSplit,
   type ExceededLimit,

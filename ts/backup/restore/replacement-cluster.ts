@@ -1,4 +1,5 @@
-// Prepares a running, empty cluster to take the place of the one that made a backup. Every step can be repeated.
+// The steps by which a running cluster takes the place of the cluster that made a backup, apart from copying the keys.
+// Each step needs an administrator, and can be repeated.
 import { randomInt } from 'node:crypto';
 import { setTimeout as delay } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
@@ -6,41 +7,35 @@ import { formatCount } from '../../base/format.js';
 import { CLUSTER_CHANGE_TIMEOUT_MS } from '../../cli/cluster-change.js';
 import type { Client } from '../../client/client.js';
 import { decodeUserTable, type StoredUser } from '../../kv/auth/user-table.js';
+import { DEFAULT_REPLICATION_FACTOR } from '../../proto/placement.js';
 import { tokenIdFromHash } from '../../proto/users.js';
 import type { InspectedSnapshot } from '../../storage/offline-tools.js';
-import type { Part } from './parts.js';
 
-/** As in native/core/src/engine/restore.rs, so that a remembered revision never matches another value. */
+/**
+ * The original cluster assigned further revisions after the backup, and a client may remember one. Between once and
+ * twice this many are skipped, so that no other value gets that revision. native/core/src/engine/restore.rs skips
+ * revisions for the same reason.
+ */
 const REVISIONS_SKIPPED = 2 ** 32;
-const REPLICAS_DEFAULT = 3;
 const POLL_MS = 500;
 /** The shards count as placed once none has moved for this long. */
 const PLACEMENT_QUIET_MS = 15_000;
 
-/**
- * Raises the cluster's revisions above those of the backup, and recreates the backup's shards and users.
- *
- * @param isEmpty - If false, only the revisions are raised.
- * @param notify - Receives one line for each thing that was done or left out.
- */
-export async function prepareCluster(client: Client, part: Part, isEmpty: boolean, notify: (line: string) => void) {
-  if (!(await client.users.whoami()).admin) {
-    notify('warning: only an administrator can restore users and raise revisions, so only keys are restored');
-    return;
-  }
-  const lastRevision = Math.max(...part.snapshots.map(({ revision }) => revision));
+/** Receives one line for each thing that was done or left out. */
+type Notify = (line: string) => void;
+
+/** Raises the cluster's revisions above those of the backup's snapshots. */
+export async function raiseRevisions(client: Client, snapshots: readonly InspectedSnapshot[]): Promise<void> {
+  const lastRevision = Math.max(...snapshots.map(({ revision }) => revision));
   const revision = lastRevision + REVISIONS_SKIPPED + randomInt(REVISIONS_SKIPPED);
   // A shard that is split off later inherits the revision.
   for (const { id } of (await client.cluster.shards()).shards)
     await client.cluster.controlBackup({ type: 'raiseRevision', revision }, id);
-  if (!isEmpty) {
-    notify(
-      'warning: the cluster has keys, so this run does not restore users or shards. A first run in an empty one does',
-    );
-    return;
-  }
-  await spreadShards(client, part.snapshots, notify);
-  const users = (part.users && decodeUserTable(part.users)?.users) ?? [];
+}
+
+/** Adds the users of a backup's encoded user table, with their unexpired tokens. */
+export async function restoreUsers(client: Client, userTable: Uint8Array, notify: Notify): Promise<void> {
+  const users = decodeUserTable(userTable)?.users ?? [];
   let restoredCount = 0;
   for (const user of users) {
     if (await restoreUser(client, user)) restoredCount++;
@@ -50,14 +45,16 @@ export async function prepareCluster(client: Client, part: Part, isEmpty: boolea
     notify(`restored ${formatCount(restoredCount, 'user')}. Revoke again any access that you revoked after the backup`);
 }
 
-/**
- * Splits the cluster like the backup while it is empty, so that no node has to hold all keys until its shard splits.
- */
-async function spreadShards(client: Client, snapshots: readonly InspectedSnapshot[], notify: (line: string) => void) {
+/** Splits an empty cluster like the backup, so that no node has to hold all keys until its shard splits. */
+export async function restoreShards(client: Client, snapshots: readonly InspectedSnapshot[], notify: Notify) {
   const { cluster } = client;
   const starts = snapshots.filter(({ system, start }) => !system && start !== '').map(({ start }) => start);
   const nodeIds = (await cluster.nodes()).map(({ id }) => id);
-  if (starts.length === 0 && nodeIds.length > REPLICAS_DEFAULT && (await cluster.shards()).shards.length === 1)
+  if (
+    starts.length === 0 &&
+    nodeIds.length > DEFAULT_REPLICATION_FACTOR &&
+    (await cluster.shards()).shards.length === 1
+  )
     notify(
       'warning: the backup has one shard, so every node receives all keys. To spread them, run eraft shard split first',
     );
