@@ -1,4 +1,4 @@
-// The leader's checks of the backup target, and its retention. docs/internals/continuous-backup.md describes them.
+// The leader's checks of the backup target. docs/internals/continuous-backup.md describes them.
 import { crc32 } from 'node:zlib';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
@@ -7,24 +7,15 @@ import type { BackupSetting } from '../../proto/continuous-backup.js';
 import { type Catalog, isDamage, precedesChain, readTwiceIfDamaged } from '../target/catalog.js';
 import type { BackupObject } from '../target/object-format.js';
 import { hasOwnerMarker } from '../target/owner-marker.js';
-import {
-  type ChainSummary,
-  CLOCK_JUMP,
-  type HistorySummary,
-  type ListedPoint,
-  type PointIndex,
-  retainedChains,
-  retentionCutoff,
-} from '../target/point-index.js';
-import { lowestLeasedSequence } from '../target/reader-leases.js';
+import type { ChainSummary, HistorySummary, ListedPoint, PointIndex } from '../target/point-index.js';
 import { type Activities, describeFailure, Pause, type ReportEvent } from './activities.js';
 import type { CheckProgress, History } from './history.js';
 import { LiveChain } from './live-chain.js';
+import { RETENTION_INTERVAL_MS, Retention } from './retention.js';
 
 /** Leaves time for the listing itself, so that damage is noticed within a minute. */
 const LISTING_INTERVAL_MS = 45_000;
 const LISTING_RETRY_MS = 2_000;
-const RETENTION_INTERVAL_MS = 3_600_000;
 const RETRY_MS = 30_000;
 /** A file of the live chain counts as damaged once it has been unreadable this often, while the target was readable. */
 const READ_FAILURES_MAX = 3;
@@ -46,7 +37,10 @@ interface TargetMonitorDeps {
   readonly signal: AbortSignal;
 }
 
-/** Knows what can be restored from the target. It lists and reads the live chain, and lists and deletes older ones. */
+/**
+ * Knows what can be restored from the target. It runs three loops: one lists the live chain, one reads that chain's
+ * files back, and one lists all chains and passes them to `Retention`.
+ */
 export class TargetMonitor {
   /** The chains of this cluster's history, oldest first. */
   chains: readonly ChainSummary[] = [];
@@ -64,23 +58,29 @@ export class TargetMonitor {
   #verification: { progress: Omit<CheckProgress, 'chainStart'>; from: number; readonly end: number } | undefined;
   /** The file at which the verification keeps failing. */
   #unreadable: { readonly name: string; readonly failures: number } | undefined;
-  /** The full backup that retention has read back, so that its retries do not download it again. */
-  #verifiedBase: string | undefined;
-  /** The newest point that retention has listed, and when it first did by the monotonic and the wall clock. */
-  #newest: { readonly id: string | undefined; readonly seenAt: number; readonly unixMs: number } | undefined;
+  readonly #retention: Retention;
 
   constructor(deps: TargetMonitorDeps) {
     const pause = () => new Pause(deps.clock, deps.signal);
     this.#deps = deps;
     this.#pauses = { listing: pause(), verification: pause(), retention: pause() };
     this.progress = deps.history.record.checks;
+    this.#retention = new Retention({
+      ...deps,
+      unlessLost: (file, read) => this.#unlessLost(file, read),
+      isContinuedByCopy: () => this.copySequence !== undefined,
+      onDeleting: (from, end) => {
+        this.chains = this.chains.filter(({ full }) => full.point.sequence < from || full.point.sequence >= end);
+      },
+      onDeleted: (fileCount) => this.#onExpiredFilesDeleted(fileCount),
+    });
   }
 
   /**
    * Lists the chain that the previous leader was writing, and returns it if it can be continued.
    *
-   * @param uploadSequence - That of a full backup which is still being uploaded. The points from there on can be
-   *   continued, although they are not restorable yet.
+   * @param uploadSequence - The sequence number of a full backup that is still being uploaded. The points from there
+   *   on can be continued, although they are not restorable yet.
    */
   async findLiveChain(uploadSequence = Number.POSITIVE_INFINITY): Promise<LiveChain | undefined> {
     const { catalog, history, report } = this.#deps;
@@ -111,7 +111,7 @@ export class TargetMonitor {
 
   /** Asks for a listing of the live chain. Resolves with its problem, if it fails. */
   nextListing(): Promise<string | undefined> {
-    // After a failure, the next one is soon enough.
+    // After a failed listing, the scheduled retry is soon enough.
     if (this.#deps.activities.problem('listing') === undefined) this.#pauses.listing.interrupt();
     return new Promise((resolve) => this.#listingWaiters.push(resolve));
   }
@@ -290,7 +290,7 @@ export class TargetMonitor {
   }
 
   async #applyRetention(): Promise<void> {
-    const { catalog, history, setting, unixMs, signal } = this.#deps;
+    const { catalog, history, signal } = this.#deps;
     const { chainStart } = this.progress;
     const index = await this.#list(0);
     const chains = index.chainsOf(history.record.id);
@@ -298,41 +298,8 @@ export class TargetMonitor {
     this.chains = [...chains.filter(isOlder), ...this.chains.filter((chain) => !isOlder(chain))];
     this.#recordDamage(index, chainStart);
     const sharedUntil = this.#updateSharedPast(index);
-    const nowMs = unixMs();
-    const cutoffMs = retentionCutoff(chains, nowMs, setting.retentionMs, this.#timeWithoutNewPoint(index, nowMs));
-    const { oldest, base } = retainedChains(chains, cutoffMs, nowMs) ?? {};
-    // Adjacent `bounds` enclose one expired chain. The first pair may enclose the remains of one.
-    const firstSequence = index.histories.get(history.record.id)?.firstSequence ?? 0;
-    const end = Math.min(oldest?.full.point.sequence ?? 0, chainStart);
-    const bounds = [...new Set([firstSequence, ...chains.map(({ full }) => full.point.sequence)])].filter(
-      (sequence) => sequence > sharedUntil && sequence <= end,
-    );
-    const [, firstEnd] = bounds;
-    if (
-      base !== undefined &&
-      firstEnd !== undefined &&
-      (await this.#mayDelete(firstEnd)) &&
-      (await this.#isIntact(base.full))
-    )
-      await this.#deleteChains(bounds);
-    this.#verifiedBase = undefined;
+    await this.#retention.deleteExpired(index, sharedUntil, chainStart);
     await catalog.target.discardAbandonedUploads(signal);
-  }
-
-  /**
-   * Returns for how long no point has been added. The count starts again when the wall clocks jump, because a jump
-   * during a long wait would otherwise seem to precede it.
-   */
-  #timeWithoutNewPoint({ histories }: PointIndex, unixMs: number): number {
-    const { clock, history } = this.#deps;
-    const id = histories.get(history.record.id)?.last.id;
-    const newest = this.#newest;
-    if (newest !== undefined && newest.id === id) {
-      const waitedMs = clock.now() - newest.seenAt;
-      if (unixMs - newest.unixMs - waitedMs < CLOCK_JUMP.msMin) return waitedMs;
-    }
-    this.#newest = { id, seenAt: clock.now(), unixMs };
-    return 0;
   }
 
   /** Returns the sequence number up to which a copy of the cluster may need this history's points, or -1. */
@@ -361,40 +328,11 @@ export class TargetMonitor {
     this.damage = damage;
   }
 
-  async #isIntact(base: BackupObject): Promise<boolean> {
-    const readBack = () => this.#deps.catalog.verify(base).then(() => base.name);
-    if (this.#verifiedBase !== base.name) this.#verifiedBase = await this.#unlessLost(base, readBack());
-    return this.#verifiedBase === base.name;
-  }
-
-  /** Returns whether backups below the sequence number `end` may be deleted. */
-  async #mayDelete(end: number): Promise<boolean> {
-    const { catalog, unixMs, signal } = this.#deps;
-    return (await lowestLeasedSequence(catalog.target, unixMs(), signal)) >= end && this.copySequence === undefined;
-  }
-
-  /**
-   * Deletes the files between each two of these sequence numbers, until it reaches a chain that is in use. After an
-   * hour it leaves the rest to the next run, which first lists the older chains again.
-   */
-  async #deleteChains([first = 0, ...ends]: readonly number[]): Promise<void> {
-    const { catalog, history, report, clock } = this.#deps;
-    const deadline = clock.now() + RETENTION_INTERVAL_MS;
-    let from = first;
-    let fileCount = 0;
-    try {
-      for (const end of ends) {
-        const mayContinue = async () => clock.now() < deadline && (await this.#mayDelete(end));
-        if (!(await mayContinue())) break;
-        this.chains = this.chains.filter(({ full }) => full.point.sequence < from || full.point.sequence >= end);
-        fileCount += await catalog.deleteRange(history.record.id, { from, end }, mayContinue);
-        from = end;
-      }
-    } finally {
-      const oldestMs = this.chains[0]?.full.point.timeMs;
-      const remains = oldestMs === undefined ? '' : `; the oldest restore point is now ${formatTime(oldestMs)}`;
-      if (fileCount > 0) report('backup-expired', `retention deleted ${formatCount(fileCount, 'file')}${remains}`);
-      if (fileCount > 0 && this.damage.length > 0) this.#pauses.retention.interrupt();
-    }
+  #onExpiredFilesDeleted(fileCount: number): void {
+    const oldestMs = this.chains[0]?.full.point.timeMs;
+    const remains = oldestMs === undefined ? '' : `; the oldest restore point is now ${formatTime(oldestMs)}`;
+    this.#deps.report('backup-expired', `retention deleted ${formatCount(fileCount, 'file')}${remains}`);
+    // The damaged files may be among them, which only another listing of all chains shows.
+    if (this.damage.length > 0) this.#pauses.retention.interrupt();
   }
 }
