@@ -18,6 +18,7 @@ interface EnableFlags extends ClientFlags {
   readonly yes?: boolean;
 }
 
+const LISTING_TIMEOUT_MS = 5_000;
 const OFF = 'continuous backup is off\n';
 const SHARED_DIRECTORY_NOTE =
   'eraft: the leader writes the backups, so every node must see the same directory at this path. eraft doctor reports nodes that do not\n';
@@ -38,7 +39,8 @@ async function confirmRetention(
   const isInUse = backup?.target === target;
   if (isInUse && retentionMs >= backup.retentionMs) return true;
   // The cluster reports only on the location in use. Another one is read from this machine, if it has access.
-  const readOldest = () => oldestBackup(openBackupTarget(target), AbortSignal.timeout(5_000)).catch(() => undefined);
+  const readOldest = () =>
+    oldestBackup(openBackupTarget(target), AbortSignal.timeout(LISTING_TIMEOUT_MS)).catch(() => undefined);
   const toMs = (backup?.nowMs ?? Date.now()) - retentionMs;
   const fromMs = isInUse ? backup.ranges[0]?.fromMs : (await readOldest())?.point.timeMs;
   if (fromMs === undefined || fromMs >= toMs) return true;

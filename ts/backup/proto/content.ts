@@ -1,11 +1,13 @@
 // Selects what a backup stream reads from one group. The addon decodes these bytes: a kind u8, and then u64 fields.
-// Empty content selects the group's Raft snapshot.
+// Empty content selects the group's Raft snapshot. One kind requests only the group's *position*, from which the next
+// incremental backup starts.
 
 import { readJson } from '../../proto/json-frames.js';
 import { hasFields, isNonNegativeInteger as isCount, isListOf, isString } from '../../proto/json-validators.js';
 import { malformed, readU64 } from '../../proto/table-reader.js';
 
 const KIND = { full: 1, incremental: 2, position: 3 };
+/** A position reply: the cluster id (16 bytes), four u64 fields and two flags, as `decodePositionReply` names them. */
 const POSITION_REPLY_BYTES = 50;
 
 /** Where one group was at a restore point: its positions in its Raft log, change log and idempotency queue. */

@@ -42,7 +42,7 @@ export type BackupControlReply =
   | { readonly state: 'done'; readonly timeMs?: number }
   | { readonly state: 'failed'; readonly problem: string };
 
-/** Leaves room below 2^53 for the revisions that follow. */
+/** Allows a backup's revision of 2^52 plus what a restore skips, and leaves room below 2^53 for later revisions. */
 const REVISION_MAX = 2 ** 52 + 2 ** 33;
 const JSON_BYTES_MAX = 16 * KiB;
 

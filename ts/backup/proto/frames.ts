@@ -1,4 +1,4 @@
-// Codecs for the frames that download a backup chunk by chunk.
+// The download of a backup chunk by chunk: its frames, and the loop with which clients and nodes request them.
 import { Builder } from 'flatbuffers';
 import { encodeFrame, FRAME, META_GROUP } from '../../proto/frame.js';
 import { BackupReply as WireBackupReply } from '../../proto/generated/client/backup-reply.js';

@@ -29,12 +29,8 @@ class Download {
   /** True if a peer is fetching one shard. False if a client is fetching a whole backup. */
   readonly isSingleShard: boolean;
   lastRequestAt = 0;
-  /** The sender of the most recent request. */
-  requester: Requester | null = null;
-  /**
-   * The most recent request. If it times out, `#timeoutReason` is its error message; null selects the default message.
-   */
-  #lastRequest: PendingRequest | null = null;
+  lastRequest: PendingRequest | undefined;
+  /** The error message for a request that times out. As in `PendingRequest`, null selects the default message. */
   #timeoutReason: string | null = null;
   /** True once all data has been read. The download is kept in case the last response was lost. */
   isFinished = false;
@@ -62,14 +58,13 @@ class Download {
 
   onRequest(pending: PendingRequest, now: number): void {
     this.lastRequestAt = now;
-    this.requester = pending.requester;
-    this.#lastRequest = pending;
+    this.lastRequest = pending;
     pending.timeoutReason = this.#timeoutReason;
   }
 
   setTimeoutReason(reason: string | null): void {
     this.#timeoutReason = reason;
-    if (this.#lastRequest !== null) this.#lastRequest.timeoutReason = reason;
+    if (this.lastRequest !== undefined) this.lastRequest.timeoutReason = reason;
   }
 
   close(): void {
@@ -167,8 +162,9 @@ export class BackupHandler {
   /** Closes the backups of disconnected clients, and all but one of each client's idle backups. */
   #evictIdle(): void {
     const now = this.#deps.clock.now();
-    const idleRequesters = new Set<Requester | null>();
-    for (const [id, { requester, lastRequestAt, isSingleShard, isFinished }] of this.#downloads) {
+    const idleRequesters = new Set<Requester | undefined>();
+    for (const [id, { lastRequest, lastRequestAt, isSingleShard, isFinished }] of this.#downloads) {
+      const requester = lastRequest?.requester;
       const isIdle = !isSingleShard && !isFinished && now - lastRequestAt > EVICTION_IDLE_MS;
       if (requester?.alive === false || (isIdle && idleRequesters.has(requester))) this.#closeDownload(id);
       else if (isIdle) idleRequesters.add(requester);

@@ -101,8 +101,8 @@ export class BackupSource {
   }
 
   /**
-   * Pins a restore point, and keeps the change logs recording for at least nine more minutes. It needs a leader in the
-   * meta group and in every shard. The parameters are those of `streamAll`.
+   * Pins a restore point, and keeps the change logs recording for the next incremental backup. It needs a leader in
+   * the meta group and in every shard. The parameters are those of `streamAll`.
    */
   async capture(shouldRetry: () => boolean, onShard: OnWaitingFor = () => undefined): Promise<Capture> {
     for (;;) {
@@ -131,6 +131,7 @@ export class BackupSource {
 
   async #pinAllGroups(shouldRetry: () => boolean, onShard: OnWaitingFor): Promise<PinnedGroups> {
     let startedAtMs = 0;
+    // The coordinator calls this before each attempt, and pins the returned groups in addition to the shards.
     const beforeAttempt = (): number[] => {
       startedAtMs = Math.floor(this.#deps.wallClocks.now().earliest);
       return [META_GROUP];
@@ -216,7 +217,7 @@ export class BackupSource {
    *
    * @param timeMs - The time of the shards' snapshots.
    * @param streamPinned - Streams the group from the backup's cross-shard snapshot. Undefined if the group had no
-   *   leader, in which case this node's replica is used.
+   *   leader, in which case this node's replica is used, and is marked by a later time (see Limit above).
    */
   async *#streamMetaRows(timeMs: number, streamPinned: (() => ByteStream) | undefined): ByteStream {
     const { stateMachine, userStore } = this.#deps;

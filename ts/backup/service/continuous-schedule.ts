@@ -1,10 +1,12 @@
 // The work of continuous backup on the leader. docs/internals/continuous-backup.md describes it.
+//
+// A *round* is one attempt to make a restore point. A *repair* is a full backup that replaces a broken chain.
 
 import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { formatBytes, formatTime } from '../../base/format.js';
 import { invariant } from '../../base/invariant.js';
-import { MiB } from '../../base/limits.js';
+import { LIMITS } from '../../base/limits.js';
 import { type BackupSetting, type BackupStatus, hasOtherWriter } from '../../proto/continuous-backup.js';
 import { Catalog } from '../target/catalog.js';
 import type { ChainLink } from '../target/object-format.js';
@@ -25,13 +27,18 @@ import { TargetMonitor } from './target-monitor.js';
  * one shard and 60 s with several. Points of several shards are less frequent, because each briefly pauses writes.
  */
 const POINT_INTERVAL_MS = { oneShard: 5_000, manyShards: 20_000 };
+/** A short `fullEveryMs` shortens the time between points, so that a chain can have this many. */
+const POINTS_PER_CHAIN_MIN = 4;
+/** A failed round is retried after this fraction of the time between points, or after `RETRY_MS` if that is longer. */
+const RETRY_FRACTION = 1 / 4;
 const RETRY_MS = 2_000;
 const CAPTURE_TIMEOUT_MS = 5_000;
 /**
  * A point is taken early once a shard's change log has grown by this much, a quarter of its capacity. The rest is for
  * the writes until the next poll, and during an upload.
  */
-const BACKLOG_BYTES_MAX = 32 * MiB;
+const BACKLOG_BYTES_MAX = LIMITS.changeLogBytesMax / 4;
+/** The time between polls of the change logs. It grows with the shards, because a poll reads from each. */
 const POLL_MS_MIN = 500;
 const POLL_MS_PER_SHARD = 20;
 /** How often the confirmation that nothing has changed is committed, so that a new leader sees no gap. */
@@ -56,7 +63,7 @@ export interface BackupScheduleDeps {
   readonly report: ReportEvent;
   /** Ends the schedule, and its uploads except that of a full backup. */
   readonly signal: AbortSignal;
-  /** Must abort `signal`, and start a new schedule. Called when this one's history is no longer the cluster's. */
+  /** Must abort `signal`, and start a new schedule. Called after a `RestartError`. */
   readonly restart: () => void;
 }
 
@@ -101,7 +108,9 @@ export class BackupSchedule {
    * The pause after the last repair. It doubles with each, so that a target that damages every upload is not filled.
    */
   #repairPauseMs = 0;
+  /** Set if a copy of the cluster may share the live chain, so that a full backup is due. */
   #isNewChainWanted = false;
+  /** The unavailable shard because of which the last capture failed. */
   #blockedShard: number | undefined;
 
   constructor(deps: BackupScheduleDeps) {
@@ -145,14 +154,17 @@ export class BackupSchedule {
         await this.#waitForNextRound(startedAt);
       else {
         this.#settle(served, this.#activities.problem('point'));
-        await this.#pause.wait(Math.min(this.#intervalMs, Math.max(RETRY_MS, this.#intervalMs / 4)));
+        await this.#pause.wait(Math.min(this.#intervalMs, Math.max(RETRY_MS, RETRY_FRACTION * this.#intervalMs)));
       }
     }
   }
 
   get #intervalMs(): number {
     const { shards, setting } = this.#deps;
-    return Math.min(POINT_INTERVAL_MS[shards().length > 1 ? 'manyShards' : 'oneShard'], setting.fullEveryMs / 4);
+    return Math.min(
+      POINT_INTERVAL_MS[shards().length > 1 ? 'manyShards' : 'oneShard'],
+      setting.fullEveryMs / POINTS_PER_CHAIN_MIN,
+    );
   }
 
   async #waitForNextRound(startedAt: number): Promise<void> {
@@ -209,7 +221,7 @@ export class BackupSchedule {
     const { target, clusterId, signal } = this.#deps;
     if (!(await hasOwnerMarker(target, clusterId, signal))) {
       this.#deps.fullUploads.abort();
-      if (this.#open !== undefined) throw new RestartError(); // What the status offers is gone too.
+      if (this.#open !== undefined) throw new RestartError(); // The known chains are gone with the marker.
       throw missingMarkerError(target);
     }
     this.#open ??= await this.#readTarget();
@@ -229,7 +241,7 @@ export class BackupSchedule {
     for (const { id, fromMs } of monitor.otherHistories.values()) {
       if (this.#reportedHistories.has(id)) continue;
       this.#reportedHistories.add(id);
-      // Then new points depend on no file that the copy regards as its own past.
+      // With a new chain, later points depend on no file that the copy regards as its own past.
       this.#isNewChainWanted ||= fromMs > (monitor.chains.at(-1)?.full.point.timeMs ?? fromMs);
       const finding = `a copy of this cluster has written history ${id} to ${target.location}`;
       report('backup-other-history', `${finding}. Its files are kept, and this cluster writes ${history.record.id}`);

@@ -37,7 +37,10 @@ interface BackupControlHandlerDeps
 
 type NodeRequest = Extract<BackupControlRequest, { node: number }>;
 
-/** Handles the requests of ts/backup/proto/control.ts: on the node that they name, or else on their group's leader. */
+/**
+ * Handles the requests of ts/backup/proto/control.ts: on the node that they name, or else on their group's leader. It
+ * has both sides of the exchange by which a stopping node gets a last restore point, because they share their timing.
+ */
 export class BackupControlHandler {
   readonly #deps: BackupControlHandlerDeps;
   /** When each node that is about to stop last asked for its point. */
@@ -88,7 +91,8 @@ export class BackupControlHandler {
       if (cluster.metaReplica.leader !== 0) leaderSeenAt = now;
       if (now - leaderSeenAt >= LEADER_WAIT_MS) return 'the cluster has no leader';
       if (now >= deadline) return `its upload did not finish within ${Math.round(timeoutMs)} ms`;
-      // A node that names itself may have to wait for others, so the second half of the time is kept for the upload.
+      // With `stoppingNode`, the leader may delay the point (`#mustWaitForOthers`). The field is left out in the second
+      // half of the time, which is kept for the upload.
       const stopping = now < deadline - timeoutMs / 2 && { stoppingNode: cluster.nodeId };
       const frame = encodeBackupControlRequest({ type: 'point', id, isFull: false, isPoll: true, ...stopping });
       stampRequest(frame, FRAME.backupControl, /* requestId */ 0, 2 * POLL_MS, META_GROUP);
@@ -120,8 +124,9 @@ export class BackupControlHandler {
   }
 
   /**
-   * Returns true if the nodes that still accept writes would have no quorum without those that are stopping. If they
-   * stop too, they could then commit writes after this point, but make no point of their own.
+   * Returns true if the nodes that still accept writes would have no quorum without those that are stopping. The
+   * restore point must then wait: until the stopping nodes are gone, the other nodes can commit writes after it, and
+   * afterwards they lack the quorum to make a point with those writes.
    */
   #mustWaitForOthers(stoppingNode: number | undefined): boolean {
     const { cluster, clock, network } = this.#deps;

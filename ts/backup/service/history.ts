@@ -90,7 +90,11 @@ export class RestartError extends Error {}
 
 /** The number of targets whose histories are remembered, including the current one. */
 const HISTORIES_MAX = 8;
+/** The number of entries in `HistoryState.writers`. */
 const WRITERS_MAX = 8;
+/** The lengths of ids in hex digits. The names of objects (object-format.ts) fix those of points and histories. */
+const POINT_ID_DIGITS = 16;
+const HISTORY_ID_DIGITS = 8;
 const WRITER_DIGITS = 8;
 /**
  * A new history continues after the sequence numbers of the old one, so that the copy's listings find it. A stray
@@ -173,7 +177,7 @@ export class History {
     previousId: string | undefined,
     checks: CheckProgress,
   ): Promise<RestorePoint> {
-    const id = this.#writer + randomHex(this.#deps.random, 8);
+    const id = this.#writer + randomHex(this.#deps.random, POINT_ID_DIGITS - WRITER_DIGITS);
     const sequence = this.#record.sequence + 1;
     const newest = Object.entries({ ...this.#record.writers, [this.#writer]: sequence }).sort((a, b) => b[1] - a[1]);
     const writers = Object.fromEntries(newest.slice(0, WRITERS_MAX));
@@ -190,13 +194,13 @@ export class History {
     await this.update({ ...next, unchanged: undefined, lastFull: undefined, parent });
   }
 
-  /** @throws RestartError if another schedule has written the record since this one read it. */
+  /** @throws RestartError if another schedule has written the record since this schedule read it. */
   async update(change: Partial<HistoryState>): Promise<void> {
     const { records, clusterId } = this.#deps;
     const record = { ...this.#record, ...change };
     const json = JSON.stringify({ clusterId, writer: this.#writer, histories: [record, ...this.#others] });
     for (;;) {
-      // The write is a compare-and-swap without a result, so the record is read again. Its `writer` is a fencing token.
+      // The write is a compare-and-swap without a result, so the record is read again. Its `writer` shows who won.
       await records.write(this.#revision, json);
       const stored = await records.read();
       if ((JSON.parse(stored.json ?? '{}') as BackupRecord).writer !== this.#writer) throw new RestartError();
@@ -226,7 +230,7 @@ function newHistory({ random, setting, unixMs }: HistoryDeps, sequence: number):
   const checks = { chainStart: sequence, verifiedChainStart: sequence };
   const beganAtMs = Math.floor(unixMs());
   return {
-    id: randomHex(random, 8),
+    id: randomHex(random, HISTORY_ID_DIGITS),
     targetHash: crc32(target),
     periods,
     beganAtMs,

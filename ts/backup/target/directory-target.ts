@@ -29,7 +29,10 @@ const OBJECTS_PER_PAGE = 64;
 const NAMES_PER_READ = 512;
 const BYTES_PER_READ = 64 * KiB;
 
-/** The space that backups leave free. It exceeds the reserve of a node on the same disk, whose writes must continue. */
+/**
+ * The space that backups leave free. It exceeds the reserve of a node on the same disk, whose writes must continue.
+ * That reserve is at most a quarter of the disk, and at most 2 GiB plus 1 % (docs/internals/disk-space.md).
+ */
 function defaultReserveBytes(totalBytes: number): number {
   return Math.max(Math.min(0.3 * totalBytes, 3 * GiB + totalBytes / 100), 256 * MiB);
 }

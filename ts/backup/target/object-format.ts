@@ -47,12 +47,14 @@ export const DAMAGE_MARKER_SUFFIX = '.damaged';
 const NAME =
   /^eraft\.(\d{12})\.(\d{1,15})\.(\d{1,15})\.([\w-]+)-([0-9a-f]{8})\.([0-9a-f]{16})\.(?:full|([0-9a-f]{16})\.(?:(\d{1,15})\.)?(provisional\.)?incremental)$/;
 
-const namePrefixOf = (sequence: number): string => NAME_PREFIX + String(sequence).padStart(12, '0');
+const SEQUENCE_DIGITS = 12;
+
+const namePrefixOf = (sequence: number): string => NAME_PREFIX + String(sequence).padStart(SEQUENCE_DIGITS, '0');
 
 /** Returns the names of the backups with sequence numbers in [from, end). */
 export function sequenceRange(from = 0, end = Number.POSITIVE_INFINITY): NameRange {
   // 'a' sorts after all digits, and before the names of owner markers and reader leases.
-  return { after: namePrefixOf(from), before: end < 1e12 ? namePrefixOf(end) : `${NAME_PREFIX}a` };
+  return { after: namePrefixOf(from), before: end < 10 ** SEQUENCE_DIGITS ? namePrefixOf(end) : `${NAME_PREFIX}a` };
 }
 
 export function formatObjectName({ clusterId, historyId, point, link }: BackupDescription): string {
@@ -92,6 +94,11 @@ export function paddingBytes({ name, bytes }: StoredObject): number {
   return (remainder + SIZE_MODULUS - (bytes % SIZE_MODULUS)) % SIZE_MODULUS;
 }
 
+// An object consists of:
+//
+//   header   magic (8 bytes), length of the positions u32, checksum of the positions u32, positions
+//   body     the backup file, padding
+//   trailer  length of the padding u32, checksum of everything between the header and this field u32
 const MAGIC = Buffer.from('ERAFTOB2');
 const FIXED_HEADER_BYTES = 16;
 const POSITIONS_BYTES_MAX = 16 * MiB;

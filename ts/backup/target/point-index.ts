@@ -1,4 +1,5 @@
-// Derives from a listing which restore points a backup location holds. It does no I/O, and keeps one record per chain.
+// Derives from a listing which restore points a backup location holds, which times they cover, and which chains have
+// expired. It does no I/O, and keeps one summary per chain.
 import type { BackupObject, ChainLink, RestorePoint } from './object-format.js';
 
 /** An interval in Unix milliseconds. */
