@@ -80,3 +80,14 @@ export class TimeoutScale {
     if (elapsedMs <= unscaledTimeoutMs) this.factor = 1;
   }
 }
+
+/** One `TimeoutScale` for each kind of step, so that a quick kind does not reset the timeout of a slow kind. */
+export class TimeoutScales<Kind> {
+  readonly #byKind = new Map<Kind, TimeoutScale>();
+
+  of(kind: Kind): TimeoutScale {
+    const scale = this.#byKind.get(kind) ?? new TimeoutScale();
+    this.#byKind.set(kind, scale);
+    return scale;
+  }
+}

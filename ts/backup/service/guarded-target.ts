@@ -1,6 +1,6 @@
 // Adds timeouts to a backup target.
 
-import { TimeoutScale } from '../../base/backoff.js';
+import { TimeoutScales } from '../../base/backoff.js';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { formatDuration } from '../../base/format.js';
@@ -35,8 +35,8 @@ export class GuardedTarget implements BackupTarget {
    * past its deadline, because on a hung file system they would accumulate without limit.
    */
   readonly #abandoned = new Map<Promise<unknown>, number>();
-  readonly #timeoutScales = new Map<OperationKind, TimeoutScale>();
-  /** The last object or range that was slow. A quick read of another one does not reset the timeout. */
+  readonly #timeoutScales = new TimeoutScales<OperationKind>();
+  /** The last object or range of names that was slow to read. Only a quick read of the same one resets the timeout. */
   readonly #slowSubjects = new Map<OperationKind, string>();
 
   constructor(target: BackupTarget, clock: Clock) {
@@ -85,7 +85,7 @@ export class GuardedTarget implements BackupTarget {
   ): AsyncGenerator<T> {
     const controller = new AbortController();
     const iterator = open(controller.signal)[Symbol.asyncIterator]();
-    const scale = this.#scaleOf(kind);
+    const scale = this.#timeoutScales.of(kind);
     let longestStallMs = 0;
     try {
       for (;;) {
@@ -103,12 +103,6 @@ export class GuardedTarget implements BackupTarget {
     }
   }
 
-  #scaleOf(kind: OperationKind): TimeoutScale {
-    const scale = this.#timeoutScales.get(kind) ?? new TimeoutScale();
-    this.#timeoutScales.set(kind, scale);
-    return scale;
-  }
-
   /**
    * Runs one operation, and abandons it if it stalls or `signal` aborts.
    *
@@ -120,7 +114,7 @@ export class GuardedTarget implements BackupTarget {
     signal: AbortSignal | undefined,
     iteration?: AbortController,
   ): Promise<T> {
-    const scale = this.#scaleOf(kind);
+    const scale = this.#timeoutScales.of(kind);
     const controller = iteration ?? new AbortController();
     const { factor } = scale;
     return new Promise((resolve, reject) => {

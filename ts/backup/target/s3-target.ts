@@ -5,7 +5,7 @@ import type { Readable } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
 import { types } from 'node:util';
 import type { CompletedPart, GetObjectCommandOutput, S3 } from '@aws-sdk/client-s3';
-import { TimeoutScale } from '../../base/backoff.js';
+import { TimeoutScales } from '../../base/backoff.js';
 import { EraftError } from '../../base/errors.js';
 import { MiB } from '../../base/limits.js';
 import { clearTimeout, now, setImmediate, setTimeout, unixMs } from '../../base/timers.js';
@@ -35,12 +35,16 @@ const UPLOAD_BYTES_PER_MS_MIN = 100;
 const JOIN_MS_PER_PART = 1_000;
 /** A multipart upload that began this long ago is aborted, to free its parts. */
 const ABANDONED_AFTER_MS = 48 * 3_600_000;
+/** The time for the request that aborts a failed multipart upload. */
+const ABORT_TIMEOUT_MS = 2_000;
 /** The HTTP statuses with which servers refuse expired or revoked credentials. */
 const REFUSAL_STATUSES = [400, 401, 403];
 /** A download fails once it has been interrupted this many times in a row without receiving a byte. */
 const INTERRUPTIONS_MAX = 5;
 const RESUME_DELAY_MS = 200;
 const THROTTLED_DELAY_MS = 1_000;
+/** A throttled request is retried for this fraction of its timeout, so that its error names the throttling. */
+const THROTTLED_FRACTION = 0.75;
 /** The SDK parses a page in one turn of the event loop. */
 const PAGE_OBJECTS = 400;
 const THROTTLING_ERRORS = ['SlowDown', 'TooManyRequests', 'RequestLimitExceeded'];
@@ -58,8 +62,8 @@ export class S3Target implements BackupTarget {
   readonly location: string;
   readonly #s3: S3Location;
   readonly #timeoutMs: number;
-  /** By action and order of size, so that quick requests do not take the time from slow ones. */
-  readonly #timeoutScales = new Map<string, TimeoutScale>();
+  /** A kind of request is its action and the power of two that is nearest to its timeout. */
+  readonly #timeoutScales = new TimeoutScales<string>();
   #client: Promise<S3> | undefined;
   /** Whether the server lists by name, as Amazon S3 does. Undefined until that is known. */
   #listsInOrder: boolean | undefined;
@@ -95,7 +99,7 @@ export class S3Target implements BackupTarget {
       await send((s3, options) => s3.completeMultipartUpload(upload, options), Parts.length * JOIN_MS_PER_PART);
     } catch (error) {
       // The caller does not wait for a server that may be down. discardAbandonedUploads tries again.
-      if (UploadId !== undefined) void this.#abortUpload(object.Key, UploadId, AbortSignal.timeout(2_000));
+      if (UploadId !== undefined) void this.#abortUpload(object.Key, UploadId, AbortSignal.timeout(ABORT_TIMEOUT_MS));
       throw error;
     }
   }
@@ -157,7 +161,7 @@ export class S3Target implements BackupTarget {
     }
     let lastName = '';
     for await (const page of this.#pages(range.after, PAGE_OBJECTS, signal)) {
-      // Other names are not ours, and S3 orders them by their bytes.
+      // Our names are printable ASCII. S3 orders others by their UTF-8 bytes, which could fail the check below.
       const objects = page.filter(({ name }) => /^[ -~]*$/.test(name));
       for (const { name } of objects) {
         this.#listsInOrder &&= name >= lastName;
@@ -219,12 +223,6 @@ export class S3Target implements BackupTarget {
     return { Bucket: this.#s3.bucket, Key: this.#s3.prefix + name };
   }
 
-  #scaleOf(kind: string): TimeoutScale {
-    const scale = this.#timeoutScales.get(kind) ?? new TimeoutScale();
-    this.#timeoutScales.set(kind, scale);
-    return scale;
-  }
-
   /** Runs a request with a deadline, which also covers the steps that the SDK cannot abort. */
   async #send<T>(action: string, request: Request<T>, signal?: AbortSignal, extraMs = 0): Promise<T> {
     throwIfAborted(signal);
@@ -233,14 +231,16 @@ export class S3Target implements BackupTarget {
     const aborted = new Promise<never>((_, reject) => controller.signal.addEventListener('abort', reject));
     const startedAt = now();
     const timeoutMs = this.#timeoutMs + extraMs;
-    const scale = this.#scaleOf(`${action} ${Math.round(Math.log2(timeoutMs))}`);
+    const scale = this.#timeoutScales.of(`${action} ${Math.round(Math.log2(timeoutMs))}`);
     const timer = setTimeout(abort, scale.factor * timeoutMs);
     signal?.addEventListener('abort', abort);
     try {
       this.#client ??= createClient(this.#s3);
-      // The retries end before the deadline, so that the error names the throttling and not a timeout.
       const response = this.#client.then((client) =>
-        retryWhileThrottled(() => request(client, { abortSignal: controller.signal }), 0.75 * this.#timeoutMs),
+        retryWhileThrottled(
+          () => request(client, { abortSignal: controller.signal }),
+          THROTTLED_FRACTION * this.#timeoutMs,
+        ),
       );
       const result = await Promise.race([response, aborted]);
       scale.onSuccess(now() - startedAt, timeoutMs);
@@ -286,6 +286,7 @@ function describeFailure(error: unknown): string {
   const route = proxyVariable === undefined ? 'the network' : `the proxy in ${proxyVariable}`;
   if (/CERT|SIGNATURE/.test(code ?? '')) return `${code}. Check the server's certificate, AWS_CA_BUNDLE and ${route}.`;
   if (status === undefined) return `${code ?? name}. Check the endpoint and ${route}.`;
+  // The server chooses the name too, so it is shown only if it consists of words, as in `NoSuchBucket`.
   const reason = /^([A-Z]{1,2}[a-z]+){1,8}$/.test(name) ? `${name} (HTTP ${status})` : `HTTP ${status}`;
   if (Object.hasOwn(ADVICE_BY_ERROR, name)) return `${reason}. ${ADVICE_BY_ERROR[name]}`;
   if (status >= 500) return `${reason}. Check the server and its free space.`;
