@@ -2,7 +2,8 @@
 
 use super::arguments::{float, integer, pairs};
 use super::generated::HashCommand::{self, *};
-use super::members::{Members, random_members, scan};
+use super::member_commands::{random_members, scan};
+use super::members::Members;
 use super::reply::Aggregate::{Array, Map};
 use super::{Event, RedisResult, Reply, Request, ValueType, command_error, parse_number, strings};
 

@@ -12,8 +12,8 @@
 //! whose variants hold the arguments.
 //!
 //! A command accesses data through `KeyAccess` and produces a `Reply`. This crate uses no
-//! connections, RocksDB, clocks or randomness. `store/redis/execution.rs` implements `KeyAccess`, and
-//! `ts/redis/listener` handles client connections.
+//! connections, RocksDB, clocks or randomness. `store/redis/execution.rs` implements `KeyAccess`,
+//! and `ts/redis/listener` handles client connections.
 
 mod arguments;
 mod assertions;
@@ -32,6 +32,7 @@ mod keyspace;
 mod listing;
 mod lists;
 mod lua;
+mod member_commands;
 mod members;
 mod number;
 mod reply;

@@ -1,20 +1,19 @@
 //! A map from members to values, in the primary tree of a collection. It holds the fields of a
-//! hash, the members of a set, and the scores of a sorted set. This file also has their scans and
-//! their random selection.
+//! hash, the members of a set, and the scores of a sorted set.
 //!
 //! A small map is a plain sequence, so that clients see the order that Redis has: that of
 //! insertion, or numeric order in a set. A large map is *hashed*: each item's key begins with a
 //! hash of the member. That hash is the cursor of a scan, and stays valid however the map changes.
-//! The function is fixed, but collisions cost nothing, because the tree is sorted by the whole key.
+//! The hash function has no secret seed, but collisions cannot slow a lookup, because the tree is
+//! sorted by the whole key.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use super::arguments::{SYNTAX_ERROR, integer, lowercase_name, take_argument};
 use super::collection::{Collection, Direction, Item, Tree};
 use super::listing::{Elements, Listing};
 use super::reply::Aggregate;
-use super::{Event, RedisResult, Reply, Request, ValueType, command_error, glob, parse_number};
+use super::{Event, RedisResult, Reply, Request, ValueType, parse_number};
 
 const TREE: Tree = Tree::Primary;
 const SMALL_MEMBERS_MAX: usize = 128;
@@ -31,6 +30,27 @@ const COLLIDING_BYTES_MAX: usize = 5 * SCAN_BYTES_MAX / 2;
 const MEMBER_FRAMING_BYTES: usize = 32;
 /// The cost of hashing and sorting one member.
 const SORT_COST: usize = 128;
+
+/// The position of a scan. Clients see it as one number, whose lower half is the hash.
+#[derive(Clone, Copy)]
+struct Cursor {
+    hash: u32,
+    /// The number of members with this hash that the scan has already returned.
+    returned: u32,
+}
+
+impl Cursor {
+    fn from_number(number: u64) -> Cursor {
+        Cursor {
+            hash: number as u32,
+            returned: (number >> 32) as u32,
+        }
+    }
+
+    fn to_number(self) -> u64 {
+        u64::from(self.returned) << 32 | u64::from(self.hash)
+    }
+}
 
 pub(super) struct Members<'k> {
     pub collection: Collection<'k>,
@@ -83,14 +103,15 @@ impl<'k> Members<'k> {
                 .put(request, TREE, &hashed_key(member), value);
         }
         let (mut rank, old) = self.search_small(request, |key| key == member)?;
-        let bytes = self.collection.bytes().saturating_add(
-            old.as_ref().map_or(member.len() + value.len(), |old| {
-                value.len().saturating_sub(old.len())
-            }),
-        );
         if old.as_deref() == Some(value) {
             return Ok(old);
         }
+        let added_bytes = match &old {
+            Some(old) => value.len().saturating_sub(old.len()),
+            None => member.len() + value.len(),
+        };
+        let bytes = self.collection.bytes().saturating_add(added_bytes);
+        // For a new member, `rank` is the number of members.
         if rank >= SMALL_MEMBERS_MAX || bytes > SMALL_BYTES_MAX {
             self.convert_to_hashed(request)?;
             return self.put(request, member, value);
@@ -144,8 +165,8 @@ impl<'k> Members<'k> {
         self.items(request, 0..self.len())
     }
 
-    /// Lists all members. `add_member` receives a member and its value, and adds two elements to a
-    /// map and otherwise one.
+    /// Lists all members. `add_member` receives a member and its value, and must add two
+    /// elements if `aggregate` is a map, and one element otherwise.
     pub fn list(
         &self,
         request: &mut Request<'_>,
@@ -255,9 +276,25 @@ impl<'k> Members<'k> {
         Ok(items)
     }
 
-    /// Returns about `count` items from `cursor` on, and the next cursor. The lower half of a
-    /// cursor is a hash. The upper half counts the members with that hash that were already
-    /// returned.
+    /// Returns the rank at which a scan of a hashed map continues.
+    fn rank_at(&self, request: &mut Request<'_>, cursor: Cursor) -> RedisResult<usize> {
+        let mut rank_of = |hash: u32| {
+            self.collection
+                .lower_bound(request, TREE, &hash.to_be_bytes())
+        };
+        let first = rank_of(cursor.hash)?;
+        if cursor.returned == 0 {
+            return Ok(first);
+        }
+        // Deletions must not make the scan skip members with other hashes.
+        let end = match cursor.hash.checked_add(1) {
+            Some(next_hash) => rank_of(next_hash)?,
+            None => self.len(),
+        };
+        Ok(end.min(first + cursor.returned as usize))
+    }
+
+    /// Returns the next cursor, which is 0 at the end, and about `count` items from `cursor` on.
     pub fn scan(
         &self,
         request: &mut Request<'_>,
@@ -267,22 +304,10 @@ impl<'k> Members<'k> {
         if !self.is_hashed() {
             return Ok((0, self.all(request)?));
         }
-        let mut first =
-            self.collection
-                .lower_bound(request, TREE, &(cursor as u32).to_be_bytes())?;
-        if let returned @ 1.. = (cursor >> 32) as usize {
-            // Deletions must not make the scan skip members with other hashes.
-            let end = match (cursor as u32).checked_add(1) {
-                Some(hash) => self
-                    .collection
-                    .lower_bound(request, TREE, &hash.to_be_bytes())?,
-                None => self.len(),
-            };
-            first = end.min(first + returned);
-        }
+        let mut position = Cursor::from_number(cursor);
+        let first = self.rank_at(request, position)?;
         let mut items = Vec::new();
         let mut bytes = 0;
-        let mut position = cursor;
         let mut next_cursor = 0;
         self.collection.visit(
             request,
@@ -292,18 +317,17 @@ impl<'k> Members<'k> {
             |key, value| {
                 let (hash, member) = key.split_first_chunk().unwrap_or((&[0; HASH_BYTES], key));
                 let hash = u32::from_be_bytes(*hash);
-                let is_new_hash = hash != position as u32;
+                let is_new_hash = hash != position.hash;
                 let is_full = items.len() >= count || bytes >= SCAN_BYTES_MAX;
                 if is_new_hash {
-                    position = hash.into();
+                    position = Cursor { hash, returned: 0 };
                 }
                 bytes += key.len() + value.len() + MEMBER_FRAMING_BYTES;
                 if (is_new_hash && is_full) || bytes > COLLIDING_BYTES_MAX {
-                    next_cursor = position;
+                    next_cursor = position.to_number();
                     return false;
                 }
-                // One more member with this hash has been returned.
-                position = position.wrapping_add(1 << 32);
+                position.returned = position.returned.wrapping_add(1);
                 items.push(Item {
                     key: member.into(),
                     value: value.into(),
@@ -322,113 +346,9 @@ fn hashed_key(member: &[u8]) -> Vec<u8> {
     [&hash.to_be_bytes()[..HASH_BYTES], member].concat()
 }
 
-/// The output function of SplitMix64.
+/// The output function of SplitMix64, which makes similar numbers look unrelated.
 pub(super) fn mix(number: u64) -> u64 {
     let number = (number ^ number >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let number = (number ^ number >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
     number ^ number >> 31
-}
-
-/// Converts the stored value of a member to a reply.
-pub(super) type ValueReply = fn(Vec<u8>) -> Reply;
-
-/// Returns the members, each followed by its value if `value_reply` is given.
-pub(super) fn flat_replies(items: Vec<Item>, value_reply: Option<ValueReply>) -> Vec<Reply> {
-    let replies = items.into_iter().flat_map(|item| {
-        [
-            Some(Reply::Bulk(item.key)),
-            value_reply.map(|reply| reply(item.value)),
-        ]
-    });
-    replies.flatten().collect()
-}
-
-/// Like `flat_replies`, but with `is_nested`, each member and its value form an array.
-pub(super) fn items_reply(
-    items: Vec<Item>,
-    value_reply: Option<ValueReply>,
-    is_nested: bool,
-) -> Reply {
-    Reply::Array(match value_reply.filter(|_| is_nested) {
-        Some(reply) => items
-            .into_iter()
-            .map(|item| Reply::Array(vec![Reply::Bulk(item.key), reply(item.value)]))
-            .collect(),
-        None => flat_replies(items, value_reply),
-    })
-}
-
-/// Implements HRANDFIELD, SRANDMEMBER and ZRANDMEMBER. `values` has the option that asks for
-/// values.
-pub(super) fn random_members(
-    request: &mut Request<'_>,
-    key: &[u8],
-    value_type: ValueType,
-    args: &[&[u8]],
-    values: Option<(&str, ValueReply)>,
-) -> RedisResult {
-    let count = args.first().map(|count| integer(count)).transpose()?;
-    let value_reply = match (args, values) {
-        ([] | [_], _) => None,
-        ([_, option], Some((name, reply))) if lowercase_name(option) == name => Some(reply),
-        _ => return command_error(SYNTAX_ERROR),
-    };
-    if count.is_some_and(|count| count < -i64::MAX / 2) {
-        return command_error("value is out of range");
-    }
-    let mut items = Members::open(request, key, value_type)?.sample(request, count.unwrap_or(1))?;
-    Ok(match count {
-        Some(_) => items_reply(items, value_reply, request.resp3),
-        None => Reply::bulk_or_null(items.pop().map(|item| item.key)),
-    })
-}
-
-/// Implements HSCAN, SSCAN and ZSCAN.
-pub(super) fn scan(
-    request: &mut Request<'_>,
-    key: &[u8],
-    value_type: ValueType,
-    cursor: &[u8],
-    mut options: &[&[u8]],
-    mut value_reply: Option<ValueReply>,
-) -> RedisResult {
-    let Ok(Ok(cursor)) = str::from_utf8(cursor).map(str::parse::<u64>) else {
-        return command_error("invalid cursor");
-    };
-    let members = Members::open(request, key, value_type)?;
-    let mut pattern = None;
-    let mut count = 10;
-    // As in Redis, the options are not parsed if the key is missing.
-    while let Some(option) = options
-        .split_off_first()
-        .filter(|_| members.collection.exists())
-    {
-        match &*lowercase_name(option) {
-            "match" => pattern = Some(take_argument(&mut options)?),
-            "count" => match integer(take_argument(&mut options)?)? {
-                value @ 1.. => count = value as usize,
-                _ => return command_error(SYNTAX_ERROR),
-            },
-            "novalues" if value_type == ValueType::Hash => value_reply = None,
-            _ => return command_error(SYNTAX_ERROR),
-        }
-    }
-    let (cursor, mut items) = members.scan(request, cursor, count)?;
-    if let Some(pattern) = pattern {
-        request.keys.charge(
-            items
-                .iter()
-                .map(|item| (item.key.len() + 1) * pattern.len())
-                .sum(),
-        )?;
-        items.retain(|item| glob::matches(pattern, &item.key));
-    }
-    if value_type == ValueType::SortedSet {
-        // Redis returns a small sorted set in order, and stored scores sort like their numbers.
-        items.sort_by(|a, b| (&a.value, &a.key).cmp(&(&b.value, &b.key)));
-    }
-    Ok(Reply::Array(vec![
-        Reply::Bulk(cursor.to_string().into()),
-        Reply::Array(flat_replies(items, value_reply)),
-    ]))
 }

@@ -7,7 +7,7 @@ use std::ops::{Bound, Range, RangeBounds};
 use super::collection::{Direction, Item, Tree};
 use super::listing::Listing;
 use super::members::Members;
-use super::{RedisResult, Reply, Request, ValueType};
+use super::{Event, RedisResult, Reply, Request, ValueType};
 
 const BY_SCORE: Tree = Tree::Secondary;
 const SCORE_BYTES: usize = 8;
@@ -34,12 +34,23 @@ fn member_and_score(Item { mut key, .. }: Item) -> Item {
 }
 
 pub(super) struct SortedSet<'k> {
-    pub members: Members<'k>,
+    members: Members<'k>,
 }
 
 impl<'k> SortedSet<'k> {
     pub fn open(request: &mut Request<'_>, key: &'k [u8]) -> RedisResult<Self> {
         Members::open(request, key, ValueType::SortedSet).map(|members| SortedSet { members })
+    }
+
+    /// See `Collection::replacing`.
+    pub fn replacing(key: &'k [u8]) -> Self {
+        SortedSet {
+            members: Members::replacing(key, ValueType::SortedSet),
+        }
+    }
+
+    pub fn save(self, request: &mut Request<'_>, event: Event) -> RedisResult<()> {
+        self.members.save(request, event)
     }
 
     pub fn len(&self) -> usize {
@@ -151,7 +162,7 @@ impl<'k> SortedSet<'k> {
         })
     }
 
-    /// Returns the number of members that sort before this one, which need not exist.
+    /// Returns the number of members that sort before `member`, which need not exist.
     pub fn rank(&self, request: &mut Request<'_>, score: f64, member: &[u8]) -> RedisResult<usize> {
         self.members.collection.lower_bound(
             request,

@@ -7,7 +7,8 @@ use super::arguments::{
 };
 use super::collection::Item;
 use super::generated::SetAlgebraCommand::{self, *};
-use super::members::{Members, flat_replies, items_reply};
+use super::member_commands::{flat_replies, items_reply};
+use super::members::Members;
 use super::score_index::{decode_score, encode_score};
 use super::{
     Event, RedisResult, Reply, Request, ValueType, command_error, parse_number, sorted_sets,
@@ -17,6 +18,7 @@ use super::{
 const MEMBER_COST: usize = 256;
 /// The cost of looking a member up, even in an empty set.
 const LOOKUP_COST: usize = 16;
+/// A set is read in steps of this size, so that LIMIT can end the work early.
 const MEMBERS_PER_READ: usize = 256;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -26,13 +28,14 @@ enum Operation {
     Difference,
 }
 
-type Aggregate = fn(f64, f64) -> f64;
+/// Combines two scores of one member, as the option AGGREGATE selects.
+type CombineScores = fn(f64, f64) -> f64;
 
 struct Query<'a> {
     operation: Operation,
     /// The sets and their weights.
     inputs: Vec<(Members<'a>, f64)>,
-    aggregate: Aggregate,
+    aggregate: CombineScores,
     with_scores: bool,
     count_max: Option<usize>,
 }
@@ -102,7 +105,8 @@ fn combine(
     output: Output<'_>,
 ) -> RedisResult {
     let is_sorted = args.value_type == ValueType::SortedSet;
-    let query = Query::parse(request, operation, args, output)?;
+    let sets = args.open_sets(request)?;
+    let query = Query::parse(operation, sets, args.options, output)?;
     let value_reply = query.with_scores.then_some(sorted_sets::score_reply as _);
     let mut items = query.run(request)?;
     match is_sorted {
@@ -147,6 +151,20 @@ impl<'a> Arguments<'a> {
             options,
         })
     }
+
+    fn open_sets(&self, request: &mut Request<'_>) -> RedisResult<Vec<Members<'a>>> {
+        let mut sets = Vec::new();
+        for key in self.keys {
+            let is_sorted_set = self.value_type == ValueType::SortedSet
+                && request.keys.get(key)?.map(|entry| entry.value_type)
+                    == Some(ValueType::SortedSet);
+            sets.push(match is_sorted_set {
+                true => Members::open(request, key, ValueType::SortedSet)?,
+                false => Members::open(request, key, ValueType::Set)?,
+            });
+        }
+        Ok(sets)
+    }
 }
 
 /// The members of a plain set count as having the score 1.
@@ -157,36 +175,27 @@ fn score_in(set: &Members<'_>, value: &[u8]) -> f64 {
     }
 }
 
+/// As in Redis, `inf - inf` and `0 * inf` give the score 0.
 fn zero_if_nan(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }
 
 impl<'a> Query<'a> {
+    /// Parses the options in `args`. `operation` and `output` determine which options are allowed.
     fn parse(
-        request: &mut Request<'_>,
         operation: Operation,
-        arguments: Arguments<'a>,
+        sets: Vec<Members<'a>>,
+        mut args: &[&[u8]],
         output: Output<'_>,
     ) -> RedisResult<Self> {
-        let sum: Aggregate = |a, b| zero_if_nan(a + b);
+        let sum: CombineScores = |a, b| zero_if_nan(a + b);
         let mut query = Query {
             operation,
-            inputs: Vec::new(),
+            inputs: sets.into_iter().map(|set| (set, 1.0)).collect(),
             aggregate: sum,
             with_scores: false,
             count_max: None,
         };
-        for key in arguments.keys {
-            let is_sorted_set = arguments.value_type == ValueType::SortedSet
-                && request.keys.get(key)?.map(|entry| entry.value_type)
-                    == Some(ValueType::SortedSet);
-            let set = match is_sorted_set {
-                true => Members::open(request, key, ValueType::SortedSet)?,
-                false => Members::open(request, key, ValueType::Set)?,
-            };
-            query.inputs.push((set, 1.0));
-        }
-        let mut args = arguments.options;
         let counts = matches!(output, Output::Count);
         let combines_scores = !counts && operation != Operation::Difference;
         while let Some(option) = args.split_off_first() {

@@ -2,7 +2,8 @@
 
 use super::arguments::{SYNTAX_ERROR, unsigned};
 use super::generated::SetCommand::{self, *};
-use super::members::{Members, flat_replies, random_members, scan};
+use super::member_commands::{flat_replies, random_members, scan};
+use super::members::Members;
 use super::reply::Aggregate;
 use super::{Event, RedisResult, Reply, Request, ValueType, command_error};
 
@@ -40,12 +41,11 @@ fn contains(request: &mut Request<'_>, set: &Members<'_>, member: &[u8]) -> Redi
 
 fn add(request: &mut Request<'_>, key: &[u8], members: &[&[u8]]) -> RedisResult {
     let mut set = open(request, key)?;
-    let mut added = 0;
-    for member in members {
-        added += i64::from(set.put(request, member, &[])?.is_none());
-    }
+    let added = Reply::count_where(members, |member| {
+        Ok(set.put(request, member, &[])?.is_none())
+    })?;
     set.save(request, Event::SAdd)?;
-    Ok(Reply::Integer(added))
+    Ok(added)
 }
 
 fn pop(request: &mut Request<'_>, key: &[u8], count: Option<usize>) -> RedisResult {

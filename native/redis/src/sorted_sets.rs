@@ -9,7 +9,7 @@ use super::arguments::{
 use super::collection::Direction::{self, Backward, Forward};
 use super::collection::Item;
 use super::generated::SortedSetCommand::{self, *};
-use super::members::{Members, flat_replies, items_reply, random_members, scan};
+use super::member_commands::{flat_replies, items_reply, random_members, scan};
 use super::reply::format_double;
 use super::score_index::{SortedSet, decode_score};
 use super::{Event, RedisResult, Reply, Request, ValueType, command_error};
@@ -65,17 +65,17 @@ pub(super) fn execute(request: &mut Request<'_>, command: SortedSetCommand<'_>) 
         Zpopmin(key, count) => pop(request, key, Forward, count),
         Zpopmax(key, count) => pop(request, key, Backward, count),
         Bzpopmin(keys, timeout) => {
-            validate_timeout(timeout).and_then(|()| pop_first(request, keys, Forward, None))
+            validate_timeout(timeout).and_then(|()| pop_from_any(request, keys, Forward, None))
         }
         Bzpopmax(keys, timeout) => {
-            validate_timeout(timeout).and_then(|()| pop_first(request, keys, Backward, None))
+            validate_timeout(timeout).and_then(|()| pop_from_any(request, keys, Backward, None))
         }
         Zmpop(key_count, args) | Bzmpop(_, key_count, args) => {
             let pop = MultiPop::parse(key_count, args, ENDS)?;
             if let Bzmpop(timeout, ..) = command {
                 validate_timeout(timeout)?;
             }
-            pop_first(request, pop.keys, pop.end, Some(pop.count))
+            pop_from_any(request, pop.keys, pop.end, Some(pop.count))
         }
     }
 }
@@ -142,7 +142,7 @@ enum RangeSyntax {
     General,
     /// ZRANGESTORE, which has the same options except for WITHSCORES.
     Store,
-    /// An older command, whose name selects both.
+    /// An older command, whose name selects the kind of limits and the direction.
     Fixed(By, Direction),
 }
 
@@ -307,13 +307,11 @@ pub(super) fn store(
     items: &[Item],
     event: Event,
 ) -> RedisResult {
-    let mut set = SortedSet {
-        members: Members::replacing(key, ValueType::SortedSet),
-    };
+    let mut set = SortedSet::replacing(key);
     for item in items {
         set.put(request, &item.key, decode_score(&item.value))?;
     }
-    set.members.save(request, event)?;
+    set.save(request, event)?;
     Ok(Reply::count(items.len()))
 }
 
@@ -385,7 +383,7 @@ fn add(request: &mut Request<'_>, key: &[u8], args: &[&[u8]]) -> RedisResult {
     let mut count = 0;
     let mut stored_score = None;
     for (score, member) in pairs {
-        // This can fail only with INCR, which has a single pair, so nothing has changed yet.
+        // `new_score` fails only with INCR, which has a single pair, so nothing has changed yet.
         stored_score = if has_options {
             options.new_score(set.score(request, member)?, score)?
         } else {
@@ -403,17 +401,14 @@ fn add(request: &mut Request<'_>, key: &[u8], args: &[&[u8]]) -> RedisResult {
         ),
         false => (Event::ZAdd, Reply::Integer(count)),
     };
-    set.members.save(request, event).map(|()| reply)
+    set.save(request, event).map(|()| reply)
 }
 
 fn remove(request: &mut Request<'_>, key: &[u8], members: &[&[u8]]) -> RedisResult {
     let mut set = SortedSet::open(request, key)?;
-    let mut count = 0;
-    for member in members {
-        count += i64::from(set.remove(request, member)?);
-    }
-    set.members.save(request, Event::ZRem)?;
-    Ok(Reply::Integer(count))
+    let removed = Reply::count_where(members, |member| set.remove(request, member))?;
+    set.save(request, Event::ZRem)?;
+    Ok(removed)
 }
 
 fn remove_range(
@@ -432,7 +427,7 @@ fn remove_range(
         By::Score => Event::ZRemRangeByScore,
         By::Member => Event::ZRemRangeByLex,
     };
-    set.members.save(request, event)?;
+    set.save(request, event)?;
     Ok(Reply::count(ranks.len()))
 }
 
@@ -450,7 +445,7 @@ fn pop_items(
         Forward => Event::ZPopMin,
         Backward => Event::ZPopMax,
     };
-    set.members.save(request, event)?;
+    set.save(request, event)?;
     Ok(items)
 }
 
@@ -465,7 +460,7 @@ fn pop(request: &mut Request<'_>, key: &[u8], direction: Direction, args: &[&[u8
 }
 
 /// Pops from the first of `keys` that exists. With a `count`, the reply has the shape of ZMPOP.
-fn pop_first(
+fn pop_from_any(
     request: &mut Request<'_>,
     keys: &[&[u8]],
     direction: Direction,
