@@ -8,7 +8,7 @@
 //! score_index.rs, stream.rs, group.rs, `parse_header`, `decode_score`, `Pending::decode`) and the
 //! arguments (`MultiPop::parse`, `Query::parse`, `Limits::parse`, `RangeQuery::parse`,
 //! `AddOptions::parse`, `TrimOptions::parse`, `Read::parse`, `parse_group_options`, `parse_id`,
-//! `parse_ids`, `parse_id_range`). It also reaches `decode_position`.
+//! `parse_id_or`, `parse_ids`, `parse_id_range`). It also reaches `decode_position`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -55,20 +55,21 @@ pub(crate) const REDIS: Target = &[
         || vec![b"\x93\x01\xc0\x81\xa1a\xd1\xff\x38\xca\x3f\xc0\0\0\xc4\x01x".into()],
         fuzz_msgpack,
     ),
-    // These two cover hyperloglog.rs and structs.rs.
+    // Covers hyperloglog.rs.
     Decoder::new(
         "hyperloglog",
         || vec![b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\x80\x7f\xfb\x85\x01".into()],
         fuzz_hyperloglog,
     )
-    .with_base_allowance(4 * COLLECTION_BUDGET),
+    .with_base_allowance(4 * LARGE_BUDGET),
+    // Covers structs.rs.
     Decoder::new(
         "struct",
         || text_samples(&[">!2bi3xc2 abcdefghi", "Bc0sd \x01ab\0abcdefgh"]),
         fuzz_struct,
     ),
     Decoder::new("collection", collection_samples, fuzz_collection)
-        .with_base_allowance(4 * COLLECTION_BUDGET),
+        .with_base_allowance(4 * LARGE_BUDGET),
 ];
 /// Needs extra memory because the sandbox caches compiled scripts.
 pub(crate) const SCRIPT: Decoder =
@@ -103,7 +104,10 @@ const COMMANDS: &[&str] = &[
     "time",
 ];
 
-const COLLECTION_BUDGET: usize = 64 * 1024;
+// Cost budgets far below the product's, so that each input runs quickly.
+const SMALL_BUDGET: usize = 4 * 1024;
+const LARGE_BUDGET: usize = 64 * 1024;
+
 /// For each type, the commands that add an element to the key `c`, and commands to run on that key.
 /// `#` stands for the element's number, and `@` for its padding.
 const COLLECTION_COMMANDS: &[(&str, &str)] = &[
@@ -143,7 +147,7 @@ const SCRIPTS: &[&str] = &[
 ];
 
 fn fuzz_command(bytes: &mut [u8]) -> bool {
-    run_command(&mut MockKeys::with_budget(4 * 1024), bytes)
+    run_command(&mut MockKeys::with_budget(SMALL_BUDGET), bytes)
 }
 
 /// Runs a space-separated command, and checks that a failed command writes nothing. EVAL is exempt,
@@ -175,7 +179,7 @@ fn fuzz_collection(bytes: &mut [u8]) -> bool {
     let Some(value_type) = ValueType::from_u8(value_type) else {
         return false;
     };
-    let mut keys = MockKeys::with_budget(COLLECTION_BUDGET);
+    let mut keys = MockKeys::with_budget(LARGE_BUDGET);
     keys.written
         .insert("c".into(), Some((value_type, header.into(), None)));
     for (number, page) in (0..).zip(pages) {
@@ -188,6 +192,7 @@ fn fuzz_collection(bytes: &mut [u8]) -> bool {
 fn collection_samples() -> Vec<Vec<u8>> {
     let mut samples = Vec::new();
     for (additions, commands) in COLLECTION_COMMANDS {
+        // Four padded elements exceed the 1 KiB that an inline root can hold.
         for padding in [String::new(), "x".repeat(260)] {
             let mut keys = MockKeys::with_budget(usize::MAX);
             for number in ["1", "2", "3", "4"] {
@@ -215,7 +220,7 @@ fn collection_samples() -> Vec<Vec<u8>> {
 /// replicas.
 fn fuzz_script(source: &mut [u8]) -> bool {
     let run = || {
-        let mut keys = MockKeys::with_budget(64 * 1024);
+        let mut keys = MockKeys::with_budget(LARGE_BUDGET);
         let reply = eraft_redis::run(
             &mut keys.request(),
             b"eval",
@@ -239,7 +244,7 @@ fn fuzz_lua_pattern(bytes: &mut [u8]) -> bool {
         Value::Boolean(false),
     ];
     let result = call_library(
-        &mut MockKeys::with_budget(2 * 1024).request(),
+        &mut MockKeys::with_budget(SMALL_BUDGET / 2).request(),
         b"search",
         &args,
     );
@@ -251,7 +256,7 @@ fn fuzz_lua_pattern(bytes: &mut [u8]) -> bool {
 }
 
 fn fuzz_hyperloglog(sketch: &mut [u8]) -> bool {
-    let mut keys = MockKeys::with_budget(COLLECTION_BUDGET);
+    let mut keys = MockKeys::with_budget(LARGE_BUDGET);
     keys.put(b"h", sketch, None, Event::Plain).is_ok()
         && run_command(&mut keys, b"pfadd h x")
         && run_command(&mut keys, b"pfcount h")
@@ -259,7 +264,7 @@ fn fuzz_hyperloglog(sketch: &mut [u8]) -> bool {
 
 fn fuzz_struct(bytes: &mut [u8]) -> bool {
     let (format, input) = split_at_space(bytes);
-    let mut keys = MockKeys::with_budget(4 * 1024);
+    let mut keys = MockKeys::with_budget(SMALL_BUDGET);
     let args = [Value::text(format), Value::text(input), Value::Number(1.0)];
     call_library(&mut keys.request(), b"struct.unpack", &args).is_ok_and(|mut values| {
         values.insert(0, Value::text(format));
@@ -278,7 +283,11 @@ fn fuzz_msgpack(bytes: &mut [u8]) -> bool {
 
 fn fuzz_codec(text: &[u8], decode: &[u8], encode: &[u8]) -> bool {
     let call = |name: &[u8], args: &[Value<'_>]| {
-        call_library(&mut MockKeys::with_budget(4 * 1024).request(), name, args)
+        call_library(
+            &mut MockKeys::with_budget(SMALL_BUDGET).request(),
+            name,
+            args,
+        )
     };
     let Ok(value) = call(decode, &[Value::text(text)]) else {
         return false;

@@ -6,7 +6,7 @@ use std::ops::Range;
 use super::{RedisError, RedisResult, command_error};
 use crate::parse_number;
 
-/// The limits of the store behind `KeyAccess`, which asserts that its own are the same.
+// `eraft-core` asserts that the store's limits on keys and values equal these.
 pub const KEY_BYTES_MAX: usize = 4 * 1024;
 pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
 pub const SCRIPT_BYTES_MAX: usize = 512 * 1024;
@@ -174,7 +174,7 @@ impl SizeLimit {
     const KEY: SizeLimit = size_limit!("key", 4096, equals KEY_BYTES_MAX);
     const STRING: SizeLimit = size_limit!("string", 1048576, equals VALUE_BYTES_MAX);
     pub(super) const CHANNEL: SizeLimit = size_limit!("channel", 4096, equals KEY_BYTES_MAX);
-    pub(super) const STREAM_NAME: SizeLimit = size_limit!("group or consumer name", 4096);
+    pub(super) const GROUP_OR_CONSUMER: SizeLimit = size_limit!("group or consumer name", 4096);
     pub(super) const MESSAGE: SizeLimit = size_limit!("message", 1048576, equals VALUE_BYTES_MAX);
     pub(super) const SCRIPT: SizeLimit = size_limit!("script", 524288, equals SCRIPT_BYTES_MAX);
 

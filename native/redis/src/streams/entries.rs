@@ -1,7 +1,8 @@
 //! The commands that add, delete and list the entries of a stream.
 
 use super::stream::{
-    ENTRIES, Id, Stream, id_of, id_reply, parse_id, parse_id_range, parse_ids, push_part,
+    ENTRIES, Id, Stream, id_of, id_reply, parse_id, parse_id_or, parse_id_range, parse_ids,
+    push_with_length,
 };
 use crate::arguments::{SYNTAX_ERROR, at_least, integer, lowercase_name, wrong_arity};
 use crate::collection::Direction;
@@ -10,11 +11,13 @@ use crate::{Event, RedisError, RedisResult, Reply, Request, command_error};
 /// Approximate trimming starts once the excess is more than this many entries or a sixteenth of the
 /// stream, whichever is less.
 const TOLERATED_ENTRIES_MAX: usize = 100;
-/// Limits on one approximate trim, so that XADD does not fail because a threshold was lowered.
+/// Limits on one approximate trim. Without them, an XADD with a much lower MAXLEN than before could
+/// exceed the cost budget.
 const TRIMMED_ENTRIES_DEFAULT: usize = 10_000;
 const TRIMMED_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Each field and value adds to the size of a reply, in which an export must fit two entries.
+/// RESP adds a header to each field and value. This limit keeps two entries within the size limit
+/// of a reply, as an export requires.
 const ENTRY_FIELDS_MAX: usize = 32_768;
 const TOO_MANY_FIELDS: RedisError =
     RedisError::Abort("ERR a stream entry is limited to 32,768 fields; nothing was changed");
@@ -34,7 +37,7 @@ struct TrimOptions {
     only_if_exists: bool,
 }
 
-/// Unlike `at_least`, fails with the usual error, and not `message`, if `arg` is not an integer.
+/// Fails with `message` if `arg` is negative, and with the error of `integer` if it is no integer.
 fn not_negative(arg: &[u8], message: &str) -> RedisResult<usize> {
     integer(arg).and_then(|_| at_least(0, arg, message))
 }
@@ -60,7 +63,7 @@ impl TrimOptions {
                             value,
                             "The MAXLEN argument must be >= 0.",
                         )?),
-                        _ => Threshold::MinId(parse_id(value, 0)?),
+                        _ => Threshold::MinId(parse_id(value)?),
                     });
                     later
                 }
@@ -98,27 +101,33 @@ impl TrimOptions {
             if count <= TOLERATED_ENTRIES_MAX.min(stream.len() / 16) {
                 return Ok(0);
             }
-            let limit = self.limit.unwrap_or(TRIMMED_ENTRIES_DEFAULT);
-            // LIMIT 0 means no limit.
-            let ranks = match limit {
-                0 => 0..count,
-                _ => 0..count.min(limit),
-            };
-            let mut bytes = 0;
-            count = 0;
-            stream.collection.visit(
-                request,
-                ENTRIES,
-                ranks,
-                Direction::Forward,
-                |id, fields| {
-                    count += 1;
-                    bytes += id.len() + fields.len();
-                    bytes < TRIMMED_BYTES_MAX
-                },
-            )?;
+            count = self.approximate_count(request, stream, count)?;
         }
         stream.collection.trim(request, count..stream.len())?;
+        Ok(count)
+    }
+
+    /// Returns how many of the `excess` oldest entries an approximate trim removes.
+    fn approximate_count(
+        &self,
+        request: &mut Request<'_>,
+        stream: &Stream<'_>,
+        excess: usize,
+    ) -> RedisResult<usize> {
+        let ranks = match self.limit.unwrap_or(TRIMMED_ENTRIES_DEFAULT) {
+            // LIMIT 0 means no limit.
+            0 => 0..excess,
+            limit => 0..excess.min(limit),
+        };
+        let mut count = 0;
+        let mut bytes = 0;
+        stream
+            .collection
+            .visit(request, ENTRIES, ranks, Direction::Forward, |id, fields| {
+                count += 1;
+                bytes += id.len() + fields.len();
+                bytes < TRIMMED_BYTES_MAX
+            })?;
         Ok(count)
     }
 }
@@ -129,9 +138,9 @@ pub(super) fn add(request: &mut Request<'_>, key: &[u8], mut args: &[&[u8]]) -> 
     let (lowest, highest) = match args.split_off_first() {
         None | Some([b'*']) => (id_of(request.received_at_ms.max(0) as u64, 0), Id::MAX),
         Some([ms @ .., b'-', b'*']) if !ms.contains(&b'-') => {
-            (parse_id(ms, 0)?, parse_id(ms, u64::MAX)?)
+            (parse_id(ms)?, parse_id_or(ms, u64::MAX)?)
         }
-        Some(id) => (parse_id(id, 0)?, parse_id(id, 0)?),
+        Some(id) => (parse_id(id)?, parse_id(id)?),
     };
     if args.is_empty() || args.len() % 2 == 1 {
         return wrong_arity("xadd");
@@ -158,7 +167,8 @@ pub(super) fn add(request: &mut Request<'_>, key: &[u8], mut args: &[&[u8]]) -> 
         last => lowest.max(last + 1),
     };
     let mut fields = Vec::with_capacity(args.iter().map(|arg| arg.len() + 1).sum());
-    args.iter().for_each(|arg| push_part(&mut fields, arg));
+    args.iter()
+        .for_each(|arg| push_with_length(&mut fields, arg));
     stream
         .collection
         .put(request, ENTRIES, &id.to_be_bytes(), &fields)?;
@@ -231,7 +241,7 @@ pub(super) fn set_id(
     id: &[u8],
     options: &[&[u8]],
 ) -> RedisResult {
-    let id = parse_id(id, 0)?;
+    let id = parse_id(id)?;
     let mut entries_added = None;
     let mut max_deleted_id = None;
     for option in options.chunks(2) {
@@ -241,7 +251,7 @@ pub(super) fn set_id(
             }
             // As in Redis, 0-0 leaves the stream's value unchanged.
             ("maxdeletedid", Some(value)) => {
-                max_deleted_id = Some(parse_id(value, 0)?).filter(|id| *id > 0)
+                max_deleted_id = Some(parse_id(value)?).filter(|id| *id > 0)
             }
             _ => return command_error(SYNTAX_ERROR),
         }

@@ -11,14 +11,23 @@
 
 use std::ops::{Range, RangeInclusive};
 
-use super::stream::{Id, Stream, bytes_at, id_in, id_reply, push_part, take_part};
+use super::stream::{
+    ID_BYTES, Id, Stream, bytes_at, id_in, id_reply, push_with_length, take_with_length,
+};
 use crate::arguments::SizeLimit;
 use crate::collection::Direction::Forward;
 use crate::collection::{Item, Tree};
-use crate::{Event, MALFORMED, RedisResult, Reply, Request};
+use crate::{Event, MALFORMED, RedisError, RedisResult, Reply, Request};
 
 const GROUPS: Tree = Tree::Secondary;
-/// The two parts of `Group::pending_bytes`.
+const GROUP_TAG: u8 = b'g';
+const CONSUMER_TAG: u8 = b'c';
+const PENDING_TAG: u8 = b'p';
+const OWNER_TAG: u8 = b'o';
+/// The stored size of a time or a count, which is a big-endian i64.
+const NUMBER_BYTES: usize = size_of::<i64>();
+const EXPORTED_ELEMENT_COST: usize = 384;
+// The terms of the estimate in `Group::pending_bytes`.
 const PENDING_BYTES_BASE: usize = 384;
 const PENDING_BYTES_PER_NAME_BYTE: usize = 4;
 
@@ -33,19 +42,19 @@ pub(super) struct Pending {
 pub(super) struct Consumer {
     pub name: Vec<u8>,
     pub seen_at: i64,
-    /// When it last read or claimed an entry that then was pending.
+    /// When the consumer last claimed an entry, or read a new entry without NOACK.
     pub active_at: Option<i64>,
 }
 
 impl Pending {
     fn decode(id: Id, value: &[u8]) -> Pending {
         let [delivered_at, delivery_count] =
-            [0, 8].map(|offset| i64::from_be_bytes(bytes_at(value, offset)));
+            [0, NUMBER_BYTES].map(|offset| i64::from_be_bytes(bytes_at(value, offset)));
         Pending {
             id,
             delivered_at,
             delivery_count,
-            consumer: value.get(16..).unwrap_or_default().to_vec(),
+            consumer: value.get(2 * NUMBER_BYTES..).unwrap_or_default().to_vec(),
         }
     }
 }
@@ -85,21 +94,21 @@ fn items_under(
 }
 
 fn group_key(name: &[u8]) -> Vec<u8> {
-    [b"g", name].concat()
+    [&[GROUP_TAG], name].concat()
 }
 
 pub(super) fn group_names(
     request: &mut Request<'_>,
     stream: &Stream<'_>,
 ) -> RedisResult<Vec<Vec<u8>>> {
-    Ok(items_under(request, stream, b"g")?
+    Ok(items_under(request, stream, &[GROUP_TAG])?
         .into_iter()
         .map(|item| item.key)
         .collect())
 }
 
-/// Returns a part of the sequence of all groups, then all consumers, and then all pending entries,
-/// in the form that docs/how-to/operate/import-export.md specifies.
+/// An export lists all groups, then all consumers, and then all pending entries. Returns `count` of
+/// these elements after the first `skipped`, in the form of docs/how-to/operate/import-export.md.
 pub(super) fn exported_elements(
     request: &mut Request<'_>,
     stream: &Stream<'_>,
@@ -107,12 +116,12 @@ pub(super) fn exported_elements(
     count: usize,
 ) -> RedisResult<Vec<Reply>> {
     let mut elements = Vec::new();
-    for tag in [b"g", b"c", b"p"] {
-        let all = prefix_ranks(request, stream, tag)?;
+    for tag in [GROUP_TAG, CONSUMER_TAG, PENDING_TAG] {
+        let all = prefix_ranks(request, stream, &[tag])?;
         let ranks = Forward.first(Forward.skip(all.clone(), skipped), count - elements.len());
         skipped = skipped.saturating_sub(all.len());
         for item in stream.collection.items(request, GROUPS, ranks, Forward)? {
-            request.keys.charge(PENDING_BYTES_BASE)?;
+            request.keys.charge(EXPORTED_ELEMENT_COST)?;
             elements.push(Reply::Array(exported_words(&item).ok_or(MALFORMED)?));
         }
     }
@@ -124,18 +133,22 @@ fn exported_words(Item { key, value }: &Item) -> Option<Vec<Reply>> {
     let text = |bytes: &[u8]| Reply::Bulk(bytes.to_vec());
     let number = |number: i64| Reply::Bulk(number.to_string().into());
     let (tag, mut rest) = key.split_first()?;
-    Some(match tag {
-        b'g' => {
+    Some(match *tag {
+        GROUP_TAG => {
             let (id, entries_read) = decode_position(value);
             let words = [text(b"group"), text(rest), id_reply(id)];
             words.into_iter().chain(entries_read.map(number)).collect()
         }
-        b'c' => vec![text(b"consumer"), text(take_part(&mut rest)?), text(rest)],
+        CONSUMER_TAG => vec![
+            text(b"consumer"),
+            text(take_with_length(&mut rest)?),
+            text(rest),
+        ],
         _ => {
             let pending = Pending::decode(id_in(key), value);
             vec![
                 text(b"pending"),
-                text(take_part(&mut rest)?),
+                text(take_with_length(&mut rest)?),
                 text(&pending.consumer),
                 id_reply(pending.id),
                 number(pending.delivered_at),
@@ -147,7 +160,7 @@ fn exported_words(Item { key, value }: &Item) -> Option<Vec<Reply>> {
 
 /// Returns a group's `last_delivered` and `entries_read`.
 fn decode_position(value: &[u8]) -> (Id, Option<i64>) {
-    let entries_read = i64::from_be_bytes(bytes_at(value, 16));
+    let entries_read = i64::from_be_bytes(bytes_at(value, ID_BYTES));
     (
         Id::from_be_bytes(bytes_at(value, 0)),
         (entries_read >= 0).then_some(entries_read),
@@ -178,9 +191,26 @@ impl<'k> Group<'k> {
         })
     }
 
+    /// Like `open`, but fails with NOGROUP if the stream or the group does not exist.
+    pub fn open_existing(
+        request: &mut Request<'_>,
+        key: &'k [u8],
+        name: &'k [u8],
+    ) -> RedisResult<Self> {
+        match Group::open(request, key, name)? {
+            group if group.exists => Ok(group),
+            group => Err(RedisError::Error(group.missing_message())),
+        }
+    }
+
+    pub fn missing_message(&self) -> String {
+        let [key, name] = [self.stream.collection.key, self.name].map(String::from_utf8_lossy);
+        format!("NOGROUP No such key '{key}' or consumer group '{name}'")
+    }
+
     /// Writes the group and its stream, and creates them if they do not exist.
     pub fn save(mut self, request: &mut Request<'_>, event: Event) -> RedisResult<()> {
-        SizeLimit::STREAM_NAME.validate(self.name.len())?;
+        SizeLimit::GROUP_OR_CONSUMER.validate(self.name.len())?;
         let entries_read = self.entries_read.unwrap_or(-1).to_be_bytes();
         let value = [&self.last_delivered.to_be_bytes()[..], &entries_read].concat();
         self.put(request, &group_key(self.name), &value)?;
@@ -188,8 +218,7 @@ impl<'k> Group<'k> {
     }
 
     pub fn destroy(mut self, request: &mut Request<'_>) -> RedisResult<()> {
-        // The group's consumers, its pending entries, and their index by owner.
-        for tag in *b"cpo" {
+        for tag in [CONSUMER_TAG, PENDING_TAG, OWNER_TAG] {
             let ranks = prefix_ranks(request, &self.stream, &self.key(tag, &[]))?;
             self.stream
                 .collection
@@ -219,14 +248,14 @@ impl<'k> Group<'k> {
 
     fn key(&self, tag: u8, suffix: &[u8]) -> Vec<u8> {
         let mut key = vec![tag];
-        push_part(&mut key, self.name);
+        push_with_length(&mut key, self.name);
         key.extend_from_slice(suffix);
         key
     }
 
     fn owner_key(&self, consumer: &[u8], suffix: &[u8]) -> Vec<u8> {
-        let mut key = self.key(b'o', &[]);
-        push_part(&mut key, consumer);
+        let mut key = self.key(OWNER_TAG, &[]);
+        push_with_length(&mut key, consumer);
         key.extend_from_slice(suffix);
         key
     }
@@ -236,9 +265,9 @@ impl<'k> Group<'k> {
 
     /// Returns the number of entries up to `id` that were ever added. The stream counts only all
     /// entries ever added and those that remain, which determines the result only at its two ends.
-    fn position_of(&self, id: Id, first_id: Option<Id>) -> Option<i64> {
+    fn entries_added_up_to(&self, id: Id, first_id: Option<Id>) -> Option<i64> {
         let stream = &self.stream;
-        // No entry was ever added after `id`. In an empty stream, none that could still be read.
+        // Either no entry was ever added after `id`, or all entries have been removed.
         let is_at_end = id == stream.last_id || (first_id.is_none() && id < stream.last_id);
         if is_at_end || stream.entries_added == 0 {
             return Some(stream.entries_added);
@@ -262,7 +291,7 @@ impl<'k> Group<'k> {
     pub fn advance(&mut self, id: Id, first_id: Option<Id>) {
         let before = self.reliable_entries_read(first_id);
         let counted = before.map(|count| count.saturating_add(1));
-        self.entries_read = counted.or(self.position_of(id, first_id));
+        self.entries_read = counted.or(self.entries_added_up_to(id, first_id));
         self.last_delivered = id;
     }
 
@@ -272,27 +301,29 @@ impl<'k> Group<'k> {
             return Some(0);
         }
         let counted = self.reliable_entries_read(first_id);
-        let read = counted.or(self.position_of(self.last_delivered, first_id))?;
+        let read = counted.or(self.entries_added_up_to(self.last_delivered, first_id))?;
         Some(self.stream.entries_added.saturating_sub(read))
     }
 
     // Consumers.
 
     pub fn consumers(&self, request: &mut Request<'_>) -> RedisResult<Vec<Consumer>> {
-        let items = items_under(request, &self.stream, &self.key(b'c', &[]))?;
+        let items = items_under(request, &self.stream, &self.key(CONSUMER_TAG, &[]))?;
         Ok(items
             .into_iter()
             .map(|item| Consumer {
                 name: item.key,
                 seen_at: i64::from_be_bytes(bytes_at(&item.value, 0)),
-                active_at: (item.value.len() > 8)
-                    .then(|| i64::from_be_bytes(bytes_at(&item.value, 8))),
+                active_at: (item.value.len() > NUMBER_BYTES)
+                    .then(|| i64::from_be_bytes(bytes_at(&item.value, NUMBER_BYTES))),
             })
             .collect())
     }
 
     pub fn has_consumer(&self, request: &mut Request<'_>, consumer: &[u8]) -> RedisResult<bool> {
-        Ok(self.get(request, &self.key(b'c', consumer))?.is_some())
+        Ok(self
+            .get(request, &self.key(CONSUMER_TAG, consumer))?
+            .is_some())
     }
 
     /// Marks a consumer as seen, or creates it. Returns the event with which to save the group.
@@ -302,13 +333,13 @@ impl<'k> Group<'k> {
         consumer: &[u8],
         is_active: bool,
     ) -> RedisResult<Event> {
-        SizeLimit::STREAM_NAME.validate(consumer.len())?;
+        SizeLimit::GROUP_OR_CONSUMER.validate(consumer.len())?;
         let now = request.received_at_ms.to_be_bytes();
-        let key = self.key(b'c', consumer);
+        let key = self.key(CONSUMER_TAG, consumer);
         let old = self.get(request, &key)?;
         let active_at = match is_active {
             true => Some(&now[..]),
-            false => old.as_ref().and_then(|old| old.get(8..)),
+            false => old.as_ref().and_then(|old| old.get(NUMBER_BYTES..)),
         };
         self.put(
             request,
@@ -328,7 +359,7 @@ impl<'k> Group<'k> {
         for item in &owned {
             self.remove_pending(request, id_in(&item.key))?;
         }
-        self.remove(request, &self.key(b'c', consumer))?;
+        self.remove(request, &self.key(CONSUMER_TAG, consumer))?;
         Ok(owned.len())
     }
 
@@ -354,7 +385,7 @@ impl<'k> Group<'k> {
         ids: RangeInclusive<Id>,
     ) -> RedisResult<Range<usize>> {
         let prefix = consumer.map_or_else(
-            || self.key(b'p', &[]),
+            || self.key(PENDING_TAG, &[]),
             |consumer| self.owner_key(consumer, &[]),
         );
         self.stream.ranks(request, GROUPS, &prefix, ids)
@@ -363,14 +394,14 @@ impl<'k> Group<'k> {
     pub fn pending_at(&self, request: &mut Request<'_>, rank: usize) -> RedisResult<Pending> {
         let Item { key, value } = self.stream.collection.item(request, GROUPS, rank)?;
         match key.first() {
-            Some(b'p') => Ok(Pending::decode(id_in(&key), &value)),
+            Some(&PENDING_TAG) => Ok(Pending::decode(id_in(&key), &value)),
             // An item of the index by owner has only the ID.
             _ => self.pending(request, id_in(&key))?.ok_or(MALFORMED),
         }
     }
 
     pub fn pending(&self, request: &mut Request<'_>, id: Id) -> RedisResult<Option<Pending>> {
-        let value = self.get(request, &self.key(b'p', &id.to_be_bytes()))?;
+        let value = self.get(request, &self.key(PENDING_TAG, &id.to_be_bytes()))?;
         Ok(value.map(|value| Pending::decode(id, &value)))
     }
 
@@ -378,7 +409,7 @@ impl<'k> Group<'k> {
         let id = pending.id.to_be_bytes();
         let numbers = [pending.delivered_at, pending.delivery_count].map(i64::to_be_bytes);
         let value = [numbers.as_flattened(), &pending.consumer].concat();
-        if let Some(old) = self.put(request, &self.key(b'p', &id), &value)? {
+        if let Some(old) = self.put(request, &self.key(PENDING_TAG, &id), &value)? {
             self.remove_owner(request, &Pending::decode(pending.id, &old))?;
         }
         self.put(request, &self.owner_key(&pending.consumer, &id), &[])?;
@@ -387,7 +418,7 @@ impl<'k> Group<'k> {
 
     /// Returns true if the entry was pending.
     pub fn remove_pending(&mut self, request: &mut Request<'_>, id: Id) -> RedisResult<bool> {
-        let old = self.remove(request, &self.key(b'p', &id.to_be_bytes()))?;
+        let old = self.remove(request, &self.key(PENDING_TAG, &id.to_be_bytes()))?;
         if let Some(old) = &old {
             self.remove_owner(request, &Pending::decode(id, old))?;
         }

@@ -5,10 +5,12 @@ mod consumers;
 mod entries;
 mod group;
 mod info;
+mod pending;
 mod read;
 mod stream;
 mod transfer;
 
+use read::ReadCommand;
 use stream::{Stream, id_reply};
 
 use crate::collection::Direction::{Backward, Forward};
@@ -29,8 +31,8 @@ pub(super) fn execute(request: &mut Request<'_>, command: StreamCommand<'_>) -> 
         Xrevrange(key, end, start, options) => {
             entries::range(request, key, [start, end], Backward, options)
         }
-        Xread(args) => read::read(request, args, /* has_group */ false),
-        Xreadgroup(args) => read::read(request, args, /* has_group */ true),
+        Xread(args) => read::read(request, ReadCommand::Xread, args),
+        Xreadgroup(args) => read::read(request, ReadCommand::Xreadgroup, args),
         XgroupCreate(key, group, id, options) => {
             consumers::create_group(request, key, group, id, options)
         }
@@ -40,18 +42,18 @@ pub(super) fn execute(request: &mut Request<'_>, command: StreamCommand<'_>) -> 
         XgroupDestroy(key, group) => consumers::destroy_group(request, key, group),
         XgroupCreateconsumer(key, group, name) => consumers::create(request, key, group, name),
         XgroupDelconsumer(key, group, name) => consumers::delete(request, key, group, name),
-        Xack(key, group, ids) => consumers::acknowledge(request, key, group, ids),
-        Xpending(key, group, []) => consumers::summarize_pending(request, key, group),
-        Xpending(key, group, range) => consumers::list_pending(request, key, group, range),
+        Xack(key, group, ids) => pending::acknowledge(request, key, group, ids),
+        Xpending(key, group, []) => pending::summarize(request, key, group),
+        Xpending(key, group, range) => pending::list(request, key, group, range),
         Xclaim(key, group, consumer, idle, args) => {
-            consumers::claim(request, [key, group, consumer, idle], args)
+            pending::claim(request, key, group, consumer, idle, args)
         }
         Xautoclaim(key, group, consumer, idle, start, options) => {
-            consumers::auto_claim(request, [key, group, consumer, idle], start, options)
+            pending::auto_claim(request, key, group, consumer, idle, start, options)
         }
         Xstate(key, first, count) => transfer::state(request, key, first, count),
         Xsetpending(key, group, consumer, id, time, count) => {
-            transfer::set_pending(request, [key, group, consumer], [id, time, count])
+            transfer::set_pending(request, key, group, consumer, id, time, count)
         }
         XinfoStream(key, options) => info::stream(request, key, options),
         XinfoGroups(key) => info::groups(request, key),

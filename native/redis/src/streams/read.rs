@@ -1,6 +1,5 @@
 //! XREAD and XREADGROUP. With BLOCK, the Redis listener repeats them until they return entries.
 
-use super::consumers::open_existing;
 use super::group::{Group, Pending};
 use super::stream::{
     DELIVERED_BYTES_MAX, ENTRIES, Id, Stream, delivered_bytes, entries_reply, entry_reply, id_in,
@@ -8,25 +7,43 @@ use super::stream::{
 };
 use crate::arguments::{SYNTAX_ERROR, integer, lowercase_name, take_argument};
 use crate::collection::{Direction, Item};
-use crate::{RedisResult, Reply, Request, command_error, parse_number};
+use crate::{RedisError, RedisResult, Reply, Request, command_error, parse_number};
 
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum ReadCommand {
+    Xread,
+    Xreadgroup,
+}
+
+/// The arguments of the option GROUP.
+#[derive(Clone, Copy)]
+struct GroupOption<'a> {
+    name: &'a [u8],
+    consumer: &'a [u8],
+}
+
+/// One XREAD or XREADGROUP: its options, and how much it has delivered.
 struct Read<'a> {
     count: usize,
-    /// The names of the group and the consumer.
-    group: Option<[&'a [u8]; 2]>,
+    /// `None` for XREAD.
+    group: Option<GroupOption<'a>>,
     needs_acknowledgement: bool,
-    /// What the entries so far, of all streams, count towards `DELIVERED_BYTES_MAX`.
+    /// What the new entries that were read from all streams count towards `DELIVERED_BYTES_MAX`.
     new_bytes: usize,
 }
 
-pub(super) fn read(request: &mut Request<'_>, mut args: &[&[u8]], has_group: bool) -> RedisResult {
-    let mut read = Read::parse(&mut args, has_group)?;
+pub(super) fn read(
+    request: &mut Request<'_>,
+    command: ReadCommand,
+    mut args: &[&[u8]],
+) -> RedisResult {
+    let mut read = Read::parse(command, &mut args)?;
     let (keys, ids) = args.split_at(args.len() / 2);
     // All streams are validated before the first one changes.
     let ids = keys
         .iter()
         .zip(ids)
-        .map(|(key, id)| read.resolve_id(request, key, id))
+        .map(|(key, id)| read.validate_stream(request, key, id))
         .collect::<RedisResult<Vec<_>>>()?;
     let mut replies = Vec::new();
     for (key, id) in keys.iter().zip(ids) {
@@ -42,13 +59,14 @@ pub(super) fn read(request: &mut Request<'_>, mut args: &[&[u8]], has_group: boo
 
 impl<'a> Read<'a> {
     /// Leaves the keys and IDs in `args`.
-    fn parse(args: &mut &[&'a [u8]], has_group: bool) -> RedisResult<Read<'a>> {
+    fn parse(command: ReadCommand, args: &mut &[&'a [u8]]) -> RedisResult<Read<'a>> {
         let mut read = Read {
             count: usize::MAX,
             group: None,
             needs_acknowledgement: true,
             new_bytes: 0,
         };
+        let has_group = command == ReadCommand::Xreadgroup;
         let name = if has_group { "xreadgroup" } else { "xread" };
         while let Some(option) = args.split_off_first() {
             match &*lowercase_name(option) {
@@ -62,7 +80,10 @@ impl<'a> Read<'a> {
                     Some(_) => {} // the listener does the waiting
                 },
                 "group" if has_group => {
-                    read.group = Some([take_argument(args)?, take_argument(args)?])
+                    read.group = Some(GroupOption {
+                        name: take_argument(args)?,
+                        consumer: take_argument(args)?,
+                    })
                 }
                 "noack" if has_group => read.needs_acknowledgement = false,
                 "streams" if args.len() % 2 == 1 => {
@@ -80,22 +101,27 @@ impl<'a> Read<'a> {
         command_error(SYNTAX_ERROR)
     }
 
+    /// Checks that the group, if any, exists in this stream, and parses the ID after which to read.
     /// Returns `None` for `$` and `>`, which ask for new entries.
-    fn resolve_id(
+    fn validate_stream(
         &self,
         request: &mut Request<'_>,
         key: &[u8],
         id: &[u8],
     ) -> RedisResult<Option<Id>> {
-        if let Some([name, _]) = self.group {
-            open_existing(request, key, name, " in XREADGROUP with GROUP option")?;
+        if let Some(GroupOption { name, .. }) = self.group {
+            let group = Group::open(request, key, name)?;
+            if !group.exists {
+                let message = group.missing_message() + " in XREADGROUP with GROUP option";
+                return Err(RedisError::Error(message));
+            }
         }
         match (id, self.group) {
             (b"$", None) | (b">", Some(_)) => Ok(None),
             (b"$" | b">", _) => {
                 command_error("the ID $ belongs to XREAD, and the ID > to XREADGROUP")
             }
-            _ => parse_id(id, 0).map(Some),
+            _ => parse_id(id).map(Some),
         }
     }
 
@@ -105,7 +131,7 @@ impl<'a> Read<'a> {
         key: &[u8],
         id: Option<Id>,
     ) -> RedisResult<Option<Reply>> {
-        let Some([name, consumer]) = self.group else {
+        let Some(GroupOption { name, consumer }) = self.group else {
             let stream = Stream::open(request, key)?;
             let id = id.unwrap_or(stream.last_id);
             let entries = self.entries_after(request, &stream, id, /* pending_bytes */ 0)?;
@@ -121,6 +147,8 @@ impl<'a> Read<'a> {
         group.save(request, event).map(|()| reply)
     }
 
+    /// Reads entries until COUNT or `DELIVERED_BYTES_MAX` is reached. Each entry counts with its
+    /// size plus `pending_bytes` (see `Group::pending_bytes`).
     fn entries_after(
         &mut self,
         request: &mut Request<'_>,

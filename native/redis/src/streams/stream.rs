@@ -1,5 +1,10 @@
 //! The storage of a stream. The primary tree maps each entry's ID to its fields, and the metadata
 //! has the counters that outlive the entries. `group.rs` describes the secondary tree.
+//!
+//! ```text
+//! entry      | field | value | field | value …    each preceded by its length
+//! metadata   | last ID u128 | highest deleted ID u128 | entries added i64 |    big-endian
+//! ```
 
 use std::ops::{Range, RangeInclusive};
 
@@ -12,24 +17,32 @@ pub(super) const ENTRIES: Tree = Tree::Primary;
 const FIELD_COST: usize = 32;
 
 /// The limit on the entries that one command delivers. A client that is far behind gets them in
-/// several replies, as with COUNT. Otherwise each of its reads would exceed a limit and fail.
+/// several replies, as with COUNT. Otherwise each of its reads could exceed the reply size limit or
+/// the cost budget, and fail.
 pub(super) const DELIVERED_BYTES_MAX: usize = 1024 * 1024;
 
 /// Returns what an entry counts towards `DELIVERED_BYTES_MAX`. It is an estimate of its size in the
-/// reply, where the ID is text, and each field has a longer header than in the store.
+/// reply: 128 bytes for the ID and the array headers, and twice the stored size of the fields,
+/// whose headers are longer in RESP.
 pub(super) fn delivered_bytes(fields: &[u8]) -> usize {
     128 + 2 * fields.len()
 }
 
 /// Milliseconds in the upper half, and a sequence number in the lower half.
 pub(super) type Id = u128;
+pub(super) const ID_BYTES: usize = size_of::<Id>();
 
 pub(super) fn id_of(ms: u64, sequence: u64) -> Id {
     Id::from(ms) << 64 | Id::from(sequence)
 }
 
-/// Parses `ms-sequence`, or `ms` alone.
-pub(super) fn parse_id(arg: &[u8], default_sequence: u64) -> RedisResult<Id> {
+/// Parses `ms-sequence`, or `ms` alone, which means `ms-0`.
+pub(super) fn parse_id(arg: &[u8]) -> RedisResult<Id> {
+    parse_id_or(arg, 0)
+}
+
+/// Like `parse_id`, but `ms` alone has the sequence number `default_sequence`.
+pub(super) fn parse_id_or(arg: &[u8], default_sequence: u64) -> RedisResult<Id> {
     let parse = |text: &str| match text.split_once('-') {
         Some((ms, sequence)) => Some(id_of(ms.parse().ok()?, sequence.parse().ok()?)),
         None => Some(id_of(text.parse().ok()?, default_sequence)),
@@ -42,7 +55,7 @@ pub(super) fn parse_id(arg: &[u8], default_sequence: u64) -> RedisResult<Id> {
 }
 
 pub(super) fn parse_ids(args: &[&[u8]]) -> RedisResult<Vec<Id>> {
-    args.iter().map(|arg| parse_id(arg, 0)).collect()
+    args.iter().map(|arg| parse_id(arg)).collect()
 }
 
 /// Parses the bounds of XRANGE. An exclusive bound, which begins with `(`, moves inwards by one ID.
@@ -50,13 +63,13 @@ pub(super) fn parse_id_range(start: &[u8], end: &[u8]) -> RedisResult<RangeInclu
     let parse = |arg: &[u8], name, default_sequence, step| match arg {
         b"-" => Ok(0),
         b"+" => Ok(Id::MAX),
-        [b'(', id @ ..] => parse_id(id, default_sequence)?
+        [b'(', id @ ..] => parse_id_or(id, default_sequence)?
             .checked_add_signed(step)
             .map_or_else(
                 || command_error(format!("invalid {name} ID for the interval")),
                 Ok,
             ),
-        _ => parse_id(arg, default_sequence),
+        _ => parse_id_or(arg, default_sequence),
     };
     Ok(parse(start, "start", 0, 1)?..=parse(end, "end", u64::MAX, -1)?)
 }
@@ -79,19 +92,22 @@ pub(super) fn bytes_at<const N: usize>(value: &[u8], offset: usize) -> [u8; N] {
         .map_or([0; N], |bytes| *bytes)
 }
 
-/// Appends `part` with its length, which is one byte, or 255 followed by a u32.
-pub(super) fn push_part(out: &mut Vec<u8>, part: &[u8]) {
-    out.push(part.len().min(255) as u8);
-    if part.len() >= 255 {
-        out.extend_from_slice(&(part.len() as u32).to_be_bytes());
+/// In place of a one-byte length, announces that a u32 length follows.
+const LONG_LENGTH: u8 = 255;
+
+/// Appends `bytes`, preceded by their length.
+pub(super) fn push_with_length(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.push(bytes.len().min(usize::from(LONG_LENGTH)) as u8);
+    if bytes.len() >= usize::from(LONG_LENGTH) {
+        out.extend_from_slice(&(bytes.len() as u32).to_be_bytes());
     }
-    out.extend_from_slice(part);
+    out.extend_from_slice(bytes);
 }
 
-/// Removes from `encoded` what one `push_part` has added.
-pub(super) fn take_part<'e>(encoded: &mut &'e [u8]) -> Option<&'e [u8]> {
+/// Removes from `encoded` what one `push_with_length` has added.
+pub(super) fn take_with_length<'e>(encoded: &mut &'e [u8]) -> Option<&'e [u8]> {
     let length = match *encoded.split_off_first()? {
-        255 => u32::from_be_bytes(bytes_at(encoded.split_off(..4)?, 0)) as usize,
+        LONG_LENGTH => u32::from_be_bytes(bytes_at(encoded.split_off(..4)?, 0)) as usize,
         length => length.into(),
     };
     encoded.split_off(..length)
@@ -103,8 +119,9 @@ pub(super) fn entry_reply(request: &mut Request<'_>, id: Id, encoded: &[u8]) -> 
 }
 
 fn entry_reply_and_cost(id: Id, mut encoded: &[u8]) -> (Reply, usize) {
-    let fields = std::iter::from_fn(|| Some(Reply::Bulk(take_part(&mut encoded)?.to_vec())));
+    let fields = std::iter::from_fn(|| Some(Reply::Bulk(take_with_length(&mut encoded)?.to_vec())));
     let fields: Vec<_> = fields.collect();
+    // The ID and the array of fields each cost as much as a field.
     let cost = FIELD_COST * (fields.len() + 2);
     (Reply::Array(vec![id_reply(id), Reply::Array(fields)]), cost)
 }
@@ -130,8 +147,8 @@ impl<'k> Stream<'k> {
         let collection = Collection::open(request, key, ValueType::Stream)?;
         Ok(Stream {
             last_id: Id::from_be_bytes(bytes_at(&collection.metadata, 0)),
-            max_deleted_id: Id::from_be_bytes(bytes_at(&collection.metadata, 16)),
-            entries_added: i64::from_be_bytes(bytes_at(&collection.metadata, 32)),
+            max_deleted_id: Id::from_be_bytes(bytes_at(&collection.metadata, ID_BYTES)),
+            entries_added: i64::from_be_bytes(bytes_at(&collection.metadata, 2 * ID_BYTES)),
             collection,
         })
     }
@@ -199,7 +216,8 @@ impl<'k> Stream<'k> {
         direction: Direction,
         count: usize,
     ) -> RedisResult {
-        // Without a window, only the charge for each entry bounds the memory of the decoded fields.
+        // The listing below is charged only at its end, so it needs a reply window to bound its
+        // memory. `entries_reply` charges after each entry instead.
         if request.keys.reply_window().is_none() {
             let entries = self.entries(request, ids, direction, count)?;
             return entries_reply(request, &entries);
