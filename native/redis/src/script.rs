@@ -8,7 +8,7 @@
 use super::arguments::{SizeLimit, integer, lowercase_name};
 use super::commands::dispatch;
 use super::generated::find;
-use super::lua::{self, ScriptHost, VALUE_COST, Value};
+use super::lua::{self, ScriptDigest, ScriptHost, VALUE_COST, Value};
 use super::members::mix;
 use super::reply::format_double;
 use super::{RedisError, RedisResult, Reply, Request, command_error};
@@ -24,11 +24,11 @@ const SHEBANG_FLAGS: [&str; 6] = [
     "allow-cross-slot-keys",
 ];
 
-/// `digest` is set for a stored script, whose compilation is not charged here.
+/// Runs a script. `digest` is set for a stored script, whose compilation is not charged here.
 pub(super) fn eval(
     request: &mut Request<'_>,
     source: &[u8],
-    digest: Option<&[u8; 32]>,
+    digest: Option<&ScriptDigest>,
     key_count: &[u8],
     keys_and_args: &[&[u8]],
     is_read_only: bool,
@@ -250,30 +250,27 @@ impl Script<'_, '_> {
                 .find(|(key, _)| is_field(key))
                 .map(|(_, value)| value)
         };
-        match ["err", "ok", "double", "map", "set"].map(field) {
-            [Some(Value::Text(text)), ..] => self.copy_charged(text).map(Reply::Error),
-            [_, Some(Value::Text(text)), ..] => self.copy_charged(text).map(Reply::Status),
-            [_, _, Some(Value::Number(number)), ..] => {
-                self.charge(VALUE_COST)?;
-                Ok(Reply::Double(*number))
-            }
-            [.., Some(Value::Table(map)), _] => self
-                .lua_to_replies(map.iter().flat_map(|(key, value)| [key, value]))
-                .map(Reply::Map),
-            [.., Some(Value::Table(set))] => self
-                .lua_to_replies(set.iter().map(|(key, _)| key))
-                .map(Reply::Set),
-            _ if field("big_number").or(field("verbatim_string")).is_some() => Ok(Reply::Error(
-                "ERR a script cannot return a big_number or verbatim_string. Return a string"
-                    .into(),
-            )),
-            _ => self
-                .lua_to_replies(
-                    lua::array_items(pairs, pairs.len())
-                        .into_iter()
-                        .map_while(|item| item),
-                )
-                .map(Reply::Array),
+        if let Some(Value::Text(text)) = field("err") {
+            self.copy_charged(text).map(Reply::Error)
+        } else if let Some(Value::Text(text)) = field("ok") {
+            self.copy_charged(text).map(Reply::Status)
+        } else if let Some(Value::Number(number)) = field("double") {
+            self.charge(VALUE_COST)?;
+            Ok(Reply::Double(*number))
+        } else if let Some(Value::Table(map)) = field("map") {
+            let keys_and_values = map.iter().flat_map(|(key, value)| [key, value]);
+            self.lua_to_replies(keys_and_values).map(Reply::Map)
+        } else if let Some(Value::Table(set)) = field("set") {
+            let members = set.iter().map(|(key, _)| key);
+            self.lua_to_replies(members).map(Reply::Set)
+        } else if field("big_number").or(field("verbatim_string")).is_some() {
+            let message =
+                "ERR a script cannot return a big_number or verbatim_string. Return a string";
+            Ok(Reply::Error(message.into()))
+        } else {
+            let items = lua::array_items(pairs, pairs.len()).into_iter();
+            self.lua_to_replies(items.map_while(|item| item))
+                .map(Reply::Array)
         }
     }
 

@@ -3,12 +3,11 @@
 
 use sha2::{Digest, Sha256};
 
+pub use super::lua::ScriptDigest;
 use super::lua::{self, CompileHost, ScriptHost};
 use super::run::into_reply;
 use super::script::{eval, strip_shebang};
 use super::{Abort, RedisResult, Reply, Request};
-
-pub type ScriptDigest = [u8; 32];
 
 pub fn script_digest(source: &[u8]) -> ScriptDigest {
     Sha256::digest(source).into()

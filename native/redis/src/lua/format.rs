@@ -1,15 +1,18 @@
-//! `string.format`. Lua's own version passes its arguments to `sprintf` through casts and with flags
-//! that C leaves undefined, so its output differs between platforms. This version uses the C library
-//! only where the C standard defines the output.
+//! `string.format`. Lua's own version passes its arguments to `sprintf` through casts and with
+//! flags that C leaves undefined, so its output differs between platforms. This version uses the C
+//! library only where the C standard defines the output.
 
 use std::ffi::CString;
 
 use super::value::to_number;
 use super::{RedisResult, ScriptHost, Value, script_error};
 
-/// The cost of a directive, and of each character of a number.
+// The costs of a directive, of each character of a number, and of each byte of a string.
 const DIRECTIVE_COST: usize = 128;
 const DIGIT_COST: usize = 8;
+const TEXT_BYTE_COST: usize = 2;
+/// As in C.
+const PRECISION_DEFAULT: usize = 6;
 const FLAGS: &[u8] = b"-+ #0";
 /// Holds the longest number, which `%.99f` prints for -1e308.
 const NUMBER_BYTES_MAX: usize = 512;
@@ -95,7 +98,7 @@ impl Directive<'_> {
                 None => return script_error("bad argument to 'format' (number expected)"),
             },
         };
-        host.charge(2 * text.len())?;
+        host.charge(TEXT_BYTE_COST * text.len())?;
         Ok(match (self.conversion, self.precision) {
             (b'q', _) => quote(&text),
             (b's', Some(precision)) => self.pad(&text[..precision.min(text.len())]),
@@ -143,7 +146,7 @@ impl Directive<'_> {
     /// Returns the `%e` or `%f` directive that `%g` stands for (C17, §7.21.6.1). C libraries disagree
     /// on the trailing zeros of `%g`: for `%#.2g` of 99.9, glibc prints `1.e+02` and musl `1.0e+02`.
     fn resolve_general(&self, host: &mut dyn ScriptHost, number: f64) -> RedisResult<Self> {
-        let digits_max = self.precision.unwrap_or(6).max(1);
+        let digits_max = self.precision.unwrap_or(PRECISION_DEFAULT).max(1);
         let scientific = Directive {
             precision: Some(digits_max - 1),
             conversion: b'e',
@@ -153,7 +156,7 @@ impl Directive<'_> {
         let text = String::from_utf8_lossy(&text);
         let (mantissa, exponent) = text.split_once('e').expect("%e prints an exponent");
         let exponent: isize = exponent.parse().expect("an exponent is an integer");
-        let fraction = mantissa.get(2..).unwrap_or("");
+        let fraction = mantissa.split_once('.').map_or("", |(_, digits)| digits);
         let decimals = match self.flags.contains(&b'#') {
             true => fraction.len(),
             false => fraction.trim_end_matches('0').len(),

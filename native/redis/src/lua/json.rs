@@ -13,7 +13,7 @@ const ELEMENT_COST: usize = 128;
 
 /// The deepest nesting that `serde_json` parses.
 const DEPTH_MAX: usize = 127;
-/// Redis allows 1,000 levels, so this limit undoes the request, like every limit that Redis lacks.
+/// Redis allows 1,000 levels, so this limit aborts the request, like every limit that Redis lacks.
 const NESTED_TOO_DEEPLY: RedisError = RedisError::Abort(
     "ERR cjson supports at most 127 levels of nesting; nothing was changed. Flatten the value",
 );

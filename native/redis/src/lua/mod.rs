@@ -31,6 +31,8 @@ mod value;
 
 use super::{RedisError, RedisResult};
 pub use library::{call_library, sha1};
-pub use sandbox::{COMPILED_BYTES_MAX, CompileHost, check_compiles, is_cached, run, startup_cost};
+pub use sandbox::{
+    COMPILED_BYTES_MAX, CompileHost, ScriptDigest, check_compiles, is_cached, run, startup_cost,
+};
 pub(crate) use value::script_error;
 pub use value::{ScriptHost, VALUE_COST, Value, array_items};

@@ -3,11 +3,12 @@
 use rmp::Marker;
 use rmp::encode::{self, ByteBuf};
 
-use super::value::DEPTH_MAX;
+use super::value::{DEPTH_MAX, NAN_BITS_F64};
 use super::{RedisError, RedisResult, ScriptHost, VALUE_COST, Value, array_items, script_error};
 
 /// As in Redis, tables that are nested more deeply are packed as nil.
 const PACK_DEPTH_MAX: i32 = 16;
+const PACKED_BYTE_COST: usize = 2;
 const NESTED_TOO_DEEPLY: RedisError = RedisError::Abort(
     "ERR cmsgpack supports at most 128 levels of nesting; nothing was changed. Flatten the value",
 );
@@ -32,7 +33,7 @@ fn pack_value(
         Value::Boolean(boolean) => _ = encode::write_bool(out, *boolean),
         Value::Number(number) => pack_number(*number, out),
         Value::Text(text) => {
-            host.charge(2 * text.len())?;
+            host.charge(PACKED_BYTE_COST * text.len())?;
             _ = encode::write_str_len(out, text.len() as u32);
             out.as_mut_vec().extend_from_slice(text);
         }
@@ -60,8 +61,7 @@ fn pack_number(number: f64, out: &mut ByteBuf) {
     } else if f64::from(number as f32) == number {
         _ = encode::write_f32(out, number as f32);
     } else if number.is_nan() {
-        // The bits of a computed NaN depend on the processor.
-        _ = encode::write_f64(out, f64::from_bits(0x7ff8 << 48));
+        _ = encode::write_f64(out, f64::from_bits(NAN_BITS_F64));
     } else {
         _ = encode::write_f64(out, number);
     }

@@ -6,6 +6,8 @@ use super::{RedisResult, ScriptHost, Value, script_error};
 
 /// The cost of one matching step. Comparing or copying a byte costs 1.
 const STEP_COST: usize = 8;
+/// The cost of parsing one byte of a set such as `[a-z]`.
+const SET_BYTE_COST: usize = 2;
 /// The limit on the matcher's recursion.
 const DEPTH_MAX: usize = 200;
 const CAPTURES_MAX: usize = 32;
@@ -104,30 +106,13 @@ impl Matcher<'_> {
                     (self.match_balanced(position, *open, *close)?, rest)
                 }
                 [b'%', b'b', ..] => return script_error("unbalanced pattern"),
-                // A frontier: the previous byte is not in the set, and the current byte is.
                 [b'%', b'f', b'[', ..] => {
                     let (set, rest) = self.split_first_item(&pattern[2..])?;
-                    // As in Lua, the positions before and after the text hold a zero byte.
-                    let is_member = |position: usize| {
-                        item_matches(set, self.text.get(position).copied().unwrap_or(0))
-                    };
-                    (
-                        (!is_member(position.wrapping_sub(1)) && is_member(position))
-                            .then_some(position),
-                        rest,
-                    )
+                    (self.is_frontier(position, set).then_some(position), rest)
                 }
                 [b'%', b'f', ..] => return script_error("missing '[' after '%f' in pattern"),
-                // A back-reference to an earlier capture.
                 [b'%', digit @ b'0'..=b'9', rest @ ..] => {
-                    match self.captures.get(usize::from(digit.wrapping_sub(b'1'))) {
-                        Some(&Capture::Closed(from, to)) => {
-                            (self.match_literal(position, &self.text[from..to])?, rest)
-                        }
-                        // A position capture has no text, so it never matches.
-                        Some(Capture::Position(_)) => (None, rest),
-                        _ => return script_error("invalid capture index"),
-                    }
+                    (self.match_back_reference(position, *digit)?, rest)
                 }
                 _ => match self.split_first_item(pattern)? {
                     (item, [b'-', rest @ ..]) => {
@@ -162,7 +147,7 @@ impl Matcher<'_> {
                 end += element_len(end);
             }
             end += 1;
-            self.host.charge(2 * end)?;
+            self.host.charge(SET_BYTE_COST * end)?;
         }
         pattern
             .split_at_checked(end)
@@ -221,6 +206,24 @@ impl Matcher<'_> {
                 return Ok(end);
             }
             position += 1;
+        }
+    }
+
+    /// Implements `%f[set]`: the previous byte is not in the set, and the current byte is.
+    fn is_frontier(&self, position: usize, set: &[u8]) -> bool {
+        // As in Lua, the positions before and after the text hold a zero byte.
+        let is_member =
+            |position: usize| item_matches(set, self.text.get(position).copied().unwrap_or(0));
+        !is_member(position.wrapping_sub(1)) && is_member(position)
+    }
+
+    /// Implements `%1` to `%9`, which match the text of an earlier capture.
+    fn match_back_reference(&mut self, position: usize, digit: u8) -> MatchResult {
+        match self.captures.get(usize::from(digit.wrapping_sub(b'1'))) {
+            Some(&Capture::Closed(from, to)) => self.match_literal(position, &self.text[from..to]),
+            // A position capture has no text, so it never matches.
+            Some(Capture::Position(_)) => Ok(None),
+            _ => script_error("invalid capture index"),
         }
     }
 

@@ -32,23 +32,27 @@ const BYTECODE_MARK: u8 = 0x1b;
 const COMPILE_ERROR: &str = "Error compiling script (new function)";
 /// Size limit of the cache of compiled scripts. The whole cache is cleared when it is exceeded.
 pub const COMPILED_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// A stored script has compiled within a budget before, so only a forged one reaches this limit.
+/// The limit on compiling a stored script again, which is not charged to the request. The script
+/// has compiled within a cost budget before, so only a forged script reaches this limit.
 const UNCHARGED_COST_MAX: usize = 128 * 1024 * 1024;
+const ARENA_RESET_COST: usize = 2048;
+
+/// The SHA-256 digest of a script's source.
+pub type ScriptDigest = [u8; 32];
 
 thread_local! {
     static SANDBOX: RefCell<Sandbox> = RefCell::new(Sandbox::new());
 }
 
-/// Returns the cost of looking up a script in the cache (its length) and of resetting the arena (a
-/// constant). One unit of cost corresponds to copying one byte.
+/// Returns the cost of looking up a script in the cache and of resetting the arena.
 pub fn startup_cost(source: &[u8]) -> usize {
-    2048 + source.len()
+    ARENA_RESET_COST + source.len()
 }
 
 /// Compiles a script without running it, and returns any compile error.
 pub fn check_compiles(
     code: &[u8],
-    digest: Option<&[u8; 32]>,
+    digest: Option<&ScriptDigest>,
     host: &mut dyn ScriptHost,
 ) -> RedisResult<()> {
     SANDBOX.with_borrow_mut(|sandbox| sandbox.load(code, digest, host))
@@ -56,9 +60,13 @@ pub fn check_compiles(
 
 /// Runs a script. The script gets its arguments from `host` and passes its result to `host`. If
 /// there is a `digest`, it identifies the code in the cache, and compiling is not charged.
-pub fn run(code: &[u8], digest: Option<&[u8; 32]>, host: &mut dyn ScriptHost) -> RedisResult<()> {
+pub fn run(
+    code: &[u8],
+    digest: Option<&ScriptDigest>,
+    host: &mut dyn ScriptHost,
+) -> RedisResult<()> {
     let mut cost = 0;
-    let mut limit_only = |bytes| {
+    let mut enforce_limit = |bytes| {
         cost += bytes;
         (cost <= UNCHARGED_COST_MAX)
             .then_some(())
@@ -66,19 +74,19 @@ pub fn run(code: &[u8], digest: Option<&[u8; 32]>, host: &mut dyn ScriptHost) ->
     };
     SANDBOX.with_borrow_mut(|sandbox| {
         match digest {
-            Some(_) => sandbox.load(code, digest, &mut CompileHost(&mut limit_only))?,
+            Some(_) => sandbox.load(code, digest, &mut CompileHost(&mut enforce_limit))?,
             None => sandbox.load(code, digest, host)?,
         }
         sandbox.call(host)
     })
 }
 
-pub fn is_cached(digest: &[u8; 32]) -> bool {
+pub fn is_cached(digest: &ScriptDigest) -> bool {
     SANDBOX.with_borrow(|sandbox| sandbox.compiled.contains_key(&digest_key(digest)[..]))
 }
 
 /// Returns a key of the cache that equals no source, because it starts like bytecode.
-fn digest_key(digest: &[u8; 32]) -> [u8; 33] {
+fn digest_key(digest: &ScriptDigest) -> [u8; 33] {
     let mut key = [BYTECODE_MARK; 33];
     key[1..].copy_from_slice(digest);
     key
@@ -125,6 +133,13 @@ struct RunningScript<'h> {
     cost: usize,
     /// Set once the script must be aborted.
     abort_reason: Option<AbortReason>,
+}
+
+enum HostFailure {
+    /// The message of a Lua error, which the script may catch.
+    Raise(String),
+    /// The script must be aborted for `RunningScript::abort_reason`.
+    Abort,
 }
 
 enum AbortReason {
@@ -188,7 +203,7 @@ impl Sandbox {
     fn load(
         &mut self,
         code: &[u8],
-        digest: Option<&[u8; 32]>,
+        digest: Option<&ScriptDigest>,
         host: &mut dyn ScriptHost,
     ) -> RedisResult<()> {
         if code.starts_with(&[BYTECODE_MARK]) {
@@ -243,7 +258,7 @@ impl Sandbox {
             let uncompacted = (*self.callback_state).arena.image();
             (*self.callback_state).arena.restore(&self.initial_image);
             let (status, cost) = self.run_metered(host, |lua| compile(lua, &bytecode, c""))?;
-            // The loader has limits of its own.
+            // Lua's bytecode loader has its own limits, and may reject a script that compiled.
             if status != 0 {
                 (*self.callback_state).arena.restore(&uncompacted);
             }
@@ -320,13 +335,12 @@ impl Drop for Sandbox {
 }
 
 impl RunningScript<'_> {
-    /// Charges for the memory and work used since the last call, then runs `work`. `Err` holds a
-    /// message to raise as a Lua error, or `None` if the script must be aborted for `abort_reason`.
+    /// Charges for the memory and work used since the last call, then runs `work`.
     fn charge_and_run<T>(
         &mut self,
         arena: &Arena,
         work: impl FnOnce(&mut dyn ScriptHost) -> RedisResult<T>,
-    ) -> Result<T, Option<String>> {
+    ) -> Result<T, HostFailure> {
         if self.abort_reason.is_none() {
             let pending_cost = meter::take_cost() + arena.used_bytes()
                 - replace(&mut self.charged_bytes, arena.used_bytes());
@@ -340,12 +354,12 @@ impl RunningScript<'_> {
             }));
             self.abort_reason = match outcome {
                 Ok(Ok(result)) => return Ok(result),
-                Ok(Err(RedisError::Error(message))) => return Err(Some(message)),
+                Ok(Err(RedisError::Error(message))) => return Err(HostFailure::Raise(message)),
                 Ok(Err(error)) => Some(AbortReason::Error(error)),
                 Err(panic) => Some(AbortReason::Panic(panic)),
             };
         }
-        Err(None)
+        Err(HostFailure::Abort)
     }
 }
 
@@ -441,8 +455,12 @@ unsafe fn dispatch_host_call(lua: *mut lua_State, callback_state: *mut CallbackS
         );
         (*callback_state).running = running;
         let succeeded = outcome.is_ok();
-        (*callback_state).results =
-            outcome.unwrap_or_else(|message| vec![Value::text(message.unwrap_or_default())]);
+        (*callback_state).results = match outcome {
+            Ok(results) => results,
+            Err(HostFailure::Raise(message)) => vec![Value::text(message)],
+            // The script never sees this message, because `call_host` aborts it first.
+            Err(HostFailure::Abort) => vec![Value::text("")],
+        };
         succeeded
     }
 }

@@ -3,13 +3,14 @@
 
 use std::borrow::Cow;
 
-use super::format::format;
-use super::value::to_number;
+use super::format::format as string_format;
+use super::value::{NAN_BITS_F32, NAN_BITS_F64, to_number};
 use super::{RedisError, RedisResult, ScriptHost, VALUE_COST, Value, script_error};
 
 const INTEGER_BYTES_MAX: usize = 32;
 /// The cost of parsing one character of a format.
 const OPTION_COST: usize = 8;
+const PACKED_BYTE_COST: usize = 2;
 
 #[derive(Clone, Copy)]
 enum Field {
@@ -49,7 +50,7 @@ impl<'f> Format<'f> {
             match option {
                 b' ' => {}
                 b'<' | b'>' => self.is_big_endian = option == b'>',
-                b'!' => match self.take_size(8)? {
+                b'!' => match self.take_size(/* default */ 8)? {
                     size if size.is_power_of_two() => self.alignment = size,
                     size => return script_error(format!("alignment {size} is not a power of 2")),
                 },
@@ -69,13 +70,13 @@ impl<'f> Format<'f> {
             b'b' | b'B' => Field::Number(integer, 1),
             b'h' | b'H' => Field::Number(integer, 2),
             b'l' | b'L' | b'T' => Field::Number(integer, 8),
-            b'i' | b'I' => match self.take_size(4)? {
+            b'i' | b'I' => match self.take_size(/* default */ 4)? {
                 size @ 1..=INTEGER_BYTES_MAX => Field::Number(integer, size),
                 size => return script_error(format!("an integer has 1 to 32 bytes, not {size}")),
             },
             b'f' => Field::Number(NumberType::Float, 4),
             b'd' => Field::Number(NumberType::Float, 8),
-            b'c' => match self.take_size(1)? {
+            b'c' => match self.take_size(/* default */ 1)? {
                 0 => Field::CountedString,
                 size => Field::FixedString(size),
             },
@@ -150,7 +151,7 @@ pub(super) fn pack(
             Field::CountedString => out.extend(&*to_text(host, values.next())?),
             Field::TerminatedString => out.extend(to_text(host, values.next())?.iter().chain(&[0])),
         }
-        host.charge(2 * (out.len() - start))?;
+        host.charge(PACKED_BYTE_COST * (out.len() - start))?;
     }
     Ok(out)
 }
@@ -162,7 +163,7 @@ fn to_text<'v>(
     match value {
         Some(Value::Text(text)) => Ok(Cow::Borrowed(text)),
         Some(&Value::Number(number)) => {
-            format(host, b"%.14g", &[Value::Number(number)]).map(Cow::Owned)
+            string_format(host, b"%.14g", &[Value::Number(number)]).map(Cow::Owned)
         }
         _ => Err(bad_argument("string expected")),
     }
@@ -170,9 +171,8 @@ fn to_text<'v>(
 
 fn to_bits(number: f64, number_type: NumberType, size: usize) -> u64 {
     match (number_type, size) {
-        // The bits of a computed NaN depend on the processor.
-        (NumberType::Float, 4) if number.is_nan() => 0x7fc0 << 16,
-        (NumberType::Float, _) if number.is_nan() => 0x7ff8 << 48,
+        (NumberType::Float, 4) if number.is_nan() => NAN_BITS_F32.into(),
+        (NumberType::Float, _) if number.is_nan() => NAN_BITS_F64,
         (NumberType::Float, 4) => (number as f32).to_bits().into(),
         (NumberType::Float, _) => number.to_bits(),
         _ if number < 0.0 => number as i64 as u64,

@@ -1,4 +1,5 @@
-//! A Rust representation of Lua values. Only this file and `sandbox.rs` access the Lua stack.
+//! The interface between Lua and Rust: a representation of Lua values, and the `ScriptHost` that a
+//! script calls with them. Only this file and `sandbox.rs` access the Lua stack.
 
 use std::borrow::Cow;
 
@@ -10,6 +11,9 @@ use super::{RedisError, RedisResult, meter};
 pub(super) const DEPTH_MAX: i32 = 128;
 /// The cost of passing one value from Lua to Rust.
 pub const VALUE_COST: usize = 64;
+/// The bits with which a script's NaN is packed. Those of a computed NaN depend on the processor.
+pub(super) const NAN_BITS_F64: u64 = 0x7ff8_0000_0000_0000;
+pub(super) const NAN_BITS_F32: u32 = 0x7fc0_0000;
 
 pub enum Value<'l> {
     Nil,
@@ -164,7 +168,8 @@ pub fn array_items<'v>(
 pub trait ScriptHost {
     /// Charges `cost` to the script's budget. See `KeyAccess::charge`.
     fn charge(&mut self, cost: usize) -> RedisResult<()>;
-    /// Charges for the interpreter's own work, between two calls. Its memory is in the arena.
+    /// Charges for the interpreter's own work between two calls of the host. This cost does not
+    /// count as memory, because the arena has its own limit.
     fn charge_interpreter(&mut self, cost: usize) -> RedisResult<()> {
         self.charge(cost)
     }
@@ -173,6 +178,7 @@ pub trait ScriptHost {
     fn call(&mut self, name: &[u8], args: &[Value<'_>]) -> RedisResult<Vec<Value<'static>>>;
 }
 
+/// Raises a Lua error. Unlike `command_error`, it adds no `ERR` prefix.
 pub(crate) fn script_error<T>(message: impl Into<String>) -> RedisResult<T> {
     Err(RedisError::Error(message.into()))
 }
