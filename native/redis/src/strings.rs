@@ -37,21 +37,9 @@ pub(super) fn execute(
         Delex(key, []) => delete_if_exists(request, key, Event::Plain).map(Reply::count),
         Delex(key, [condition, value]) => delete_if(request, key, condition, value),
         Delex(..) => wrong_arity(name),
-        Mset(args) => set_many(
-            request,
-            pairs(name, args)?,
-            /* only_if_none_exist */ false,
-        )
-        .map(|_| Reply::ok()),
-        Msetnx(args) => set_many(
-            request,
-            pairs(name, args)?,
-            /* only_if_none_exist */ true,
-        )
-        .map(Reply::count),
-        Setnx(key, value) => {
-            set_many(request, &[[key, value]], /* only_if_none_exist */ true).map(Reply::count)
-        }
+        Mset(args) => set_many(request, pairs(name, args)?),
+        Msetnx(args) => set_many_if_absent(request, pairs(name, args)?),
+        Setnx(key, value) => set_many_if_absent(request, &[[key, value]]),
         Append(key, suffix) => append(request, key, suffix),
         Setrange(key, offset, patch) => set_range(request, key, integer(offset)?, patch),
         Incr(key) => incr_by(request, key, 1),
@@ -185,23 +173,26 @@ fn set(
     })
 }
 
-/// Implements MSET. With `only_if_none_exist`, implements SETNX and MSETNX. Returns true if the
-/// keys were written.
-fn set_many(
-    request: &mut Request<'_>,
-    pairs: &[[&[u8]; 2]],
-    only_if_none_exist: bool,
-) -> RedisResult<bool> {
+fn set_many(request: &mut Request<'_>, pairs: &[[&[u8]; 2]]) -> RedisResult {
     for [key, value] in pairs {
         validate_key_value(key, value.len())?;
-        if only_if_none_exist && request.keys.get(key)?.is_some() {
-            return Ok(false);
-        }
     }
     for [key, value] in pairs {
-        request.put(key, value, None, Event::Plain)?;
+        request.keys.put(key, value, None, Event::Plain)?;
     }
-    Ok(true)
+    Ok(Reply::ok())
+}
+
+/// Implements SETNX and MSETNX, which write nothing if any of the keys exists.
+fn set_many_if_absent(request: &mut Request<'_>, pairs: &[[&[u8]; 2]]) -> RedisResult {
+    for [key, value] in pairs {
+        validate_key_value(key, value.len())?;
+        if request.keys.get(key)?.is_some() {
+            return Ok(Reply::Integer(0));
+        }
+    }
+    set_many(request, pairs)?;
+    Ok(Reply::Integer(1))
 }
 
 fn get_del(request: &mut Request<'_>, key: &[u8]) -> RedisResult {
