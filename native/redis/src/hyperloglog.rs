@@ -14,11 +14,16 @@ use super::{Event, RedisError, RedisResult, Reply, Request};
 
 const INDEX_BITS: u32 = 14;
 const REGISTERS: usize = 1 << INDEX_BITS;
-/// A register holds the highest position, from 1, of the first set bit after the index in a hash.
-const REGISTER_MAX: usize = 65 - INDEX_BITS as usize;
+/// The lowest `INDEX_BITS` of an element's hash select a register. The element's value is one more
+/// than the number of trailing zeros in the other bits, and a register keeps its highest value.
+const REGISTER_MAX: usize = (u64::BITS - INDEX_BITS + 1) as usize;
+const REGISTER_BITS: usize = 6;
+const REGISTER_MASK: u8 = (1 << REGISTER_BITS) - 1;
 const MAGIC: &[u8] = b"HYLL";
 const HEADER_BYTES: usize = 16;
-const DENSE_BYTES: usize = REGISTERS / 4 * 3;
+const DENSE_ENCODING: u8 = 0;
+const SPARSE_ENCODING: u8 = 1;
+const DENSE_BYTES: usize = REGISTERS * REGISTER_BITS / 8;
 /// The default of `hll-sparse-max-bytes` in Redis.
 const SPARSE_BYTES_MAX: usize = 3000;
 const STALE_COUNT: u64 = 1 << 63;
@@ -89,32 +94,35 @@ impl Sketch {
     /// Returns true if a register has changed.
     fn insert(&mut self, element: &[u8]) -> bool {
         let hash = murmur_hash_64a(element);
-        let position = ((hash >> INDEX_BITS).trailing_zeros() + 1).min(REGISTER_MAX as u32) as u8;
+        let value = ((hash >> INDEX_BITS).trailing_zeros() + 1).min(REGISTER_MAX as u32) as u8;
         let register = &mut self.registers[hash as usize % REGISTERS];
-        let has_changed = position > *register;
-        *register = position.max(*register);
+        let has_changed = value > *register;
+        *register = value.max(*register);
         has_changed
     }
 
     fn merge(&mut self, encoded: &[u8]) -> RedisResult<()> {
         let error = |message: &str| RedisError::Error(message.into());
         match (encoded.strip_prefix(MAGIC), encoded.get(HEADER_BYTES..)) {
-            (Some([0, ..]), Some(body)) if body.len() == DENSE_BYTES => {
+            (Some([DENSE_ENCODING, ..]), Some(body)) if body.len() == DENSE_BYTES => {
                 self.merge_dense(body);
                 Ok(())
             }
-            (Some([1, ..]), Some(body)) => self.merge_sparse(body).ok_or_else(|| error(CORRUPT)),
+            (Some([SPARSE_ENCODING, ..]), Some(body)) => {
+                self.merge_sparse(body).ok_or_else(|| error(CORRUPT))
+            }
             _ => Err(error(NOT_A_SKETCH)),
         }
     }
 
     fn merge_dense(&mut self, body: &[u8]) {
         self.is_dense = true;
+        // Three bytes hold four registers.
         let groups = self.registers.as_chunks_mut::<4>().0;
         for (registers, &[a, b, c]) in groups.iter_mut().zip(body.as_chunks().0) {
             let bits = u32::from_le_bytes([a, b, c, 0]);
             for (i, register) in registers.iter_mut().enumerate() {
-                *register = (*register).max((bits >> (6 * i)) as u8 & 63);
+                *register = (*register).max((bits >> (REGISTER_BITS * i)) as u8 & REGISTER_MASK);
             }
         }
     }
@@ -124,12 +132,12 @@ impl Sketch {
         let mut bytes = body.iter().copied();
         let mut rest = &mut self.registers[..];
         while let Some(byte) = bytes.next() {
-            let (value, last) = match byte >> 6 {
-                0 => (0, byte.into()),
-                1 => (0, u16::from_be_bytes([byte & 63, bytes.next()?])),
-                _ => ((byte >> 2 & 31) + 1, (byte & 3).into()),
+            let (value, length_minus_one) = match byte >> 6 {
+                0b00 => (0, byte.into()),
+                0b01 => (0, u16::from_be_bytes([byte & 0b11_1111, bytes.next()?])),
+                _ => ((byte >> 2 & 0b1_1111) + 1, (byte & 0b11).into()),
             };
-            for register in rest.split_off_mut(..=usize::from(last))? {
+            for register in rest.split_off_mut(..=usize::from(length_minus_one))? {
                 *register = value.max(*register);
             }
         }
@@ -138,9 +146,17 @@ impl Sketch {
 
     fn encode(&self) -> Vec<u8> {
         let sparse = (!self.is_dense).then(|| self.sparse_body()).flatten();
-        let encoding = [sparse.is_some().into(), 0, 0, 0];
-        let body = sparse.unwrap_or_else(|| self.dense_body());
-        [MAGIC, &encoding, &STALE_COUNT.to_le_bytes(), &body].concat()
+        let (encoding, body) = match sparse {
+            Some(body) => (SPARSE_ENCODING, body),
+            None => (DENSE_ENCODING, self.dense_body()),
+        };
+        [
+            MAGIC,
+            &[encoding, 0, 0, 0],
+            &STALE_COUNT.to_le_bytes(),
+            &body,
+        ]
+        .concat()
     }
 
     fn dense_body(&self) -> Vec<u8> {
@@ -153,8 +169,11 @@ impl Sketch {
         let mut body = Vec::new();
         for run in self.registers.chunk_by(u8::eq) {
             match (run[0], run.len() as u16 - 1) {
-                (0, last @ ..64) => body.push(last as u8),
-                (0, last) => body.extend((0x4000 | last).to_be_bytes()),
+                // 00llllll
+                (0, length_minus_one @ ..64) => body.push(length_minus_one as u8),
+                // 01llllll llllllll
+                (0, length_minus_one) => body.extend((0x4000 | length_minus_one).to_be_bytes()),
+                // 1vvvvvll holds a value of up to 32, for up to four registers.
                 (value @ ..=32, _) => body.extend(
                     run.chunks(4)
                         .map(|part| 0x80 | (value - 1) << 2 | (part.len() as u8 - 1)),
@@ -168,7 +187,7 @@ impl Sketch {
     /// Algorithm 6 of Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog sketches"
     /// (2017). It uses only operations that IEEE 754 rounds exactly, so all platforms agree.
     fn estimate(&self) -> i64 {
-        let mut histogram = [0u32; 64];
+        let mut histogram = [0u32; 1 << REGISTER_BITS];
         for run in self.registers.chunk_by(u8::eq) {
             histogram[usize::from(run[0])] += run.len() as u32;
         }

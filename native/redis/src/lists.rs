@@ -17,7 +17,9 @@ use super::{Event, RedisResult, Reply, Request, ValueType, command_error};
 
 const TREE: Tree = Tree::Primary;
 /// An end of a list is given as the direction in which the list continues from there.
-const ENDS: [(&str, Direction); 2] = [("left", Forward), ("right", Backward)];
+const LEFT: Direction = Forward;
+const RIGHT: Direction = Backward;
+const ENDS: [(&str, Direction); 2] = [("left", LEFT), ("right", RIGHT)];
 
 pub(super) fn execute(
     request: &mut Request<'_>,
@@ -29,25 +31,25 @@ pub(super) fn execute(
         Lindex(key, index) => get(request, key, index),
         Lrange(key, first, last) => range(request, key, first, last),
         Lpos(key, element, options) => position(request, key, element, options),
-        Lpush(key, elements) => push(request, key, Forward, elements),
-        Rpush(key, elements) => push(request, key, Backward, elements),
-        Lpushx(key, elements) => push_if_exists(request, key, Forward, elements),
-        Rpushx(key, elements) => push_if_exists(request, key, Backward, elements),
+        Lpush(key, elements) => push(request, key, LEFT, elements),
+        Rpush(key, elements) => push(request, key, RIGHT, elements),
+        Lpushx(key, elements) => push_if_exists(request, key, LEFT, elements),
+        Rpushx(key, elements) => push_if_exists(request, key, RIGHT, elements),
         Lpop(_, [_, _, ..]) | Rpop(_, [_, _, ..]) => wrong_arity(name),
-        Lpop(key, count) => pop(request, key, Forward, count.first().copied()),
-        Rpop(key, count) => pop(request, key, Backward, count.first().copied()),
+        Lpop(key, count) => pop(request, key, LEFT, count.first().copied()),
+        Rpop(key, count) => pop(request, key, RIGHT, count.first().copied()),
         Blpop(keys, timeout) => {
-            validate_timeout(timeout).and_then(|()| pop_first(request, keys, Forward, None))
+            validate_timeout(timeout).and_then(|()| pop_from_any(request, keys, LEFT, None))
         }
         Brpop(keys, timeout) => {
-            validate_timeout(timeout).and_then(|()| pop_first(request, keys, Backward, None))
+            validate_timeout(timeout).and_then(|()| pop_from_any(request, keys, RIGHT, None))
         }
         Lmpop(key_count, args) | Blmpop(_, key_count, args) => {
             let pop = MultiPop::parse(key_count, args, ENDS)?;
             if let Blmpop(timeout, ..) = command {
                 validate_timeout(timeout)?;
             }
-            pop_first(request, pop.keys, pop.end, Some(pop.count))
+            pop_from_any(request, pop.keys, pop.end, Some(pop.count))
         }
         Lmove(from, to, from_end, to_end) | Blmove(from, to, from_end, to_end, _) => {
             let ends = [choice(from_end, ENDS)?, choice(to_end, ENDS)?];
@@ -56,9 +58,10 @@ pub(super) fn execute(
             }
             move_element(request, from, to, ends)
         }
-        Rpoplpush(from, to) => move_element(request, from, to, [Backward, Forward]),
-        Brpoplpush(from, to, timeout) => validate_timeout(timeout)
-            .and_then(|()| move_element(request, from, to, [Backward, Forward])),
+        Rpoplpush(from, to) => move_element(request, from, to, [RIGHT, LEFT]),
+        Brpoplpush(from, to, timeout) => {
+            validate_timeout(timeout).and_then(|()| move_element(request, from, to, [RIGHT, LEFT]))
+        }
         Lset(key, index, element) => set(request, key, index, element),
         Linsert(key, side, pivot, element) => insert(request, key, side, pivot, element),
         Lrem(key, count, element) => remove(request, key, count, element),
@@ -118,6 +121,7 @@ fn unlimited_if_zero(count: usize) -> usize {
     if count == 0 { usize::MAX } else { count }
 }
 
+/// Implements LPOS.
 fn position(
     request: &mut Request<'_>,
     key: &[u8],
@@ -183,13 +187,13 @@ fn push_and_save(
     elements: &[&[u8]],
 ) -> RedisResult {
     for element in elements {
-        let rank = if end == Forward { 0 } else { list.len(TREE) };
+        let rank = if end == LEFT { 0 } else { list.len(TREE) };
         list.insert_at(request, TREE, rank, &[], element)?;
     }
     let length = list.len(TREE);
     let event = match end {
-        Forward => Event::LPush,
-        Backward => Event::RPush,
+        LEFT => Event::LPush,
+        RIGHT => Event::RPush,
     };
     list.save(request, event)?;
     Ok(Reply::count(length))
@@ -203,8 +207,8 @@ fn remove_and_save(
 ) -> RedisResult<()> {
     list.remove_range(request, TREE, end.first(0..list.len(TREE), count))?;
     let event = match end {
-        Forward => Event::LPop,
-        Backward => Event::RPop,
+        LEFT => Event::LPop,
+        RIGHT => Event::RPop,
     };
     list.save(request, event)
 }
@@ -237,7 +241,7 @@ fn pop_if_exists(
 }
 
 /// Pops from the first of `keys` that exists.
-fn pop_first(
+fn pop_from_any(
     request: &mut Request<'_>,
     keys: &[&[u8]],
     end: Direction,
