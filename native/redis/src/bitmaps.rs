@@ -182,6 +182,7 @@ enum Operation {
     Increment(i64, Overflow),
 }
 
+/// Parses an offset that counts in steps of `unit` bits. Like Redis, it allows 2^32 bits.
 fn bit_offset(arg: &[u8], unit: i64) -> RedisResult<usize> {
     match parse_number(arg).map(|number| u32::try_from(number.saturating_mul(unit))) {
         Some(Ok(offset)) => Ok(offset as usize),
@@ -259,6 +260,7 @@ impl Field {
     }
 }
 
+/// Implements SETBIT, and GETBIT if there is no `new_bit`. Both reply with the old bit.
 fn single_bit(
     request: &mut Request<'_>,
     key: &[u8],

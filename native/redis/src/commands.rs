@@ -74,7 +74,7 @@ fn execute(request: &mut Request<'_>, name: &str, command: Command<'_>) -> Redis
         Command::Keyspace(command) => keyspace::execute(request, command),
         Command::Database(command) => database::execute(request, command),
         Command::Keyless(command) => execute_keyless(request, command),
-        // `run` executes these itself, and a script cannot call them.
+        // `run` executes EVAL and the like itself, and a script cannot call them.
         Command::TopLevel(_) => unknown_command(name),
     }
 }

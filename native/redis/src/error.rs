@@ -13,7 +13,7 @@ pub enum RedisError {
     PageMissing,
 }
 
-/// Why a request must be rolled back.
+/// Why a request must be rolled back: the cases of `RedisError` that do not become a `Reply`.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Abort {
     /// Holds the error message for the client.
@@ -31,7 +31,8 @@ pub const MEMORY_EXCEEDED: RedisError = RedisError::Abort(
     "ERR the command, script or transaction needs too much memory (the limits are 64 MiB for one command, 64 MiB for Lua, and 128 MiB for all writes and pages); nothing was changed. Divide the work",
 );
 
-/// Returns the error for a request that has exceeded a budget of `bytes` from the cluster's setting.
+/// Returns the error for a request that has exceeded its cost budget of `bytes`. The budget is the
+/// cluster setting `restricted-cost-budget` if `is_restricted`, and otherwise `cost-budget`.
 pub fn over_budget_message(bytes: usize, is_restricted: bool) -> String {
     let prefix = if is_restricted { "restricted-" } else { "" };
     format!(

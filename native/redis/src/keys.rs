@@ -26,8 +26,8 @@ pub(super) fn execute(request: &mut Request<'_>, command: KeyCommand<'_>) -> Red
     }
 }
 
-/// Returns a key's uncompressed size in the store. A header has the size of its pages, so nothing
-/// needs to be sampled.
+/// Returns a key's uncompressed size in the store. A collection's header records the size of its
+/// pages, so the option SAMPLES is only validated.
 fn memory_usage(request: &mut Request<'_>, key: &[u8], options: &[&[u8]]) -> RedisResult {
     for option in options.chunks(2) {
         match option {

@@ -1,5 +1,5 @@
-//! Redis commands on all keys of a database, as they run in a script or transaction. On their own,
-//! the Redis listener runs them page by page.
+//! Redis commands on all keys of a database, as they run in a script or transaction. If a client
+//! sends one of these commands alone, the Redis listener serves it with a paged scan instead.
 
 use super::arguments::{SYNTAX_ERROR, WRONG_ARITY, choice, integer, lowercase_name};
 use super::generated::KeyspaceCommand::{self, *};

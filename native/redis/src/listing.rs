@@ -1,7 +1,7 @@
 //! Replies that list a range of a collection's items, as those of LRANGE, HGETALL and ZRANGE do.
 //!
-//! Their length is known before any item is read. Outside the log, such a reply can therefore be
-//! produced in parts: the command runs once for each part, on the same snapshot.
+//! The length of a listing is known before any item is read. A read outside the Raft log can
+//! therefore produce it in parts: the command runs once for each part, on the same read snapshot.
 
 use std::ops::Range;
 
@@ -85,7 +85,7 @@ impl<'c> Listing<'c> {
         let next_item = Some(next_item).filter(|next| *next < self.ranks.len());
         match elements {
             Elements::Replies(replies) => Ok(self.aggregate.of(replies)),
-            // The header has promised more elements than the tree has.
+            // The tree ended before the item count in the collection's header was reached.
             Elements::Encoded { .. } if next_item.is_some() && !is_full => Err(super::MALFORMED),
             Elements::Encoded { bytes, .. } => Ok(Reply::Part {
                 bytes,

@@ -25,7 +25,8 @@ pub struct Entry {
     pub expires: Option<u64>,
 }
 
-/// A request's access to the stored keys.
+/// What the store provides to a request: the keys and their pages, replicated time and randomness,
+/// and the cost budget. The `Event` of a write selects its keyspace notification.
 pub trait KeyAccess {
     /// Called before each command, also within a script.
     fn begin_command(&mut self, _spec: &Spec) {}
@@ -127,7 +128,7 @@ pub(super) fn value_or_null(entry: Option<Entry>) -> Reply {
 
 impl Request<'_> {
     /// Returns the key's WATCH stamp, which changes whenever its value is written or its expiry
-    /// time changes. An absent key has one only while the store watches it.
+    /// time changes. An absent key has a stamp only while the store watches it.
     ///
     /// ```text
     /// | revision u64 | expiry time u64 | absent since revision u64 |    zero if not applicable

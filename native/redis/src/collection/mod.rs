@@ -27,18 +27,21 @@ pub use tree::{MALFORMED, PAGE_BYTES_MAX};
 use crate::arguments::validate_key_value;
 use crate::{Entry, Event, RedisResult, Request, ValueType};
 
-/// The sizes of the two numbers that begin a header, and of the two before each root.
+/// The size of the header's fields `next page` and `bytes in pages`.
 const USAGE_BYTES: usize = 16;
+/// The size of the fields `items` and `root length`, which precede each root.
 const ROOT_PREFIX_BYTES: usize = 6;
 /// A collection with at most this many page numbers frees them at once when it is deleted.
 const PAGES_FREED_AT_ONCE_MAX: u64 = 32;
 /// The cost of returning an item, in addition to its length.
 const ITEM_COST: usize = 32;
-/// Estimates of the cost for each byte that is removed leaf by leaf, and for each that is rebuilt.
+/// The estimated cost of removing items in place, for each removed byte.
 const REMOVAL_COST_PER_BYTE: usize = 3;
+/// The estimated cost of rewriting the remaining items instead, for each remaining byte.
 const REBUILD_COST_PER_BYTE: usize = 8;
 /// A removal with a lower estimated cost is done in place, without considering a rebuild.
 const REMOVAL_COST_MIN: usize = 1024 * 1024;
+/// A rebuild holds all remaining items in memory, so it is limited to this size.
 const REBUILT_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 #[derive(Clone, Copy)]
@@ -87,7 +90,7 @@ pub(crate) struct Item {
     pub value: Vec<u8>,
 }
 
-/// Returns the number of the next page that a collection would allocate. It is 0 if it is inline.
+/// Returns the number of the next page that a collection would allocate: 0 while it is inline.
 pub fn next_page(header: &[u8]) -> u64 {
     header
         .first_chunk()
@@ -184,6 +187,7 @@ pub(crate) struct Collection<'k> {
     expires: Option<u64>,
     usage: PageUsage,
     roots: [Root; 2],
+    /// Bytes whose meaning depends on the type; see `members.rs` and `streams/stream.rs`.
     pub metadata: Vec<u8>,
     stored_metadata: Vec<u8>,
     has_changed: bool,
@@ -235,7 +239,7 @@ impl<'k> Collection<'k> {
         }
     }
 
-    /// Writes the header if anything has changed. An empty collection other than a stream is deleted.
+    /// Writes the header if anything has changed. Deletes an empty collection, except a stream.
     pub fn save(self, request: &mut Request<'_>, event: Event) -> RedisResult<()> {
         if !self.has_changed && self.metadata == self.stored_metadata {
             return Ok(());
@@ -464,7 +468,9 @@ impl<'k> Collection<'k> {
         self.remove_range(request, Tree::Primary, 0..ranks.start)
     }
 
-    /// Returns the `kept` items of each tree, unless removing the others is probably cheaper.
+    /// Returns the `kept` items of each tree, for `rebuild`. Returns `None` if they are too large,
+    /// or if removing the other items in place is probably cheaper. `cost_per_removal` is the
+    /// caller's additional cost for each item that it would remove in place.
     pub fn read_for_rebuild(
         &self,
         request: &mut Request<'_>,
@@ -618,7 +624,8 @@ impl<'k> Collection<'k> {
         request: &'w mut Request<'_>,
         tree: Tree,
     ) -> RedisResult<TreeWriter<'w>> {
-        validate_key_value(self.key, 0)?;
+        // Pages are written before `save` validates the key.
+        validate_key_value(self.key, /* value_bytes */ 0)?;
         self.has_changed = true;
         Ok(TreeWriter {
             pages: Pages {

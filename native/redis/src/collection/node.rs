@@ -95,6 +95,7 @@ pub(super) fn push_child(node: &mut Vec<u8>, separator: &[u8], child: &[u8], pag
 /// Joins two adjacent nodes. `separator` is that of `right` in their parent.
 pub(super) fn merge(mut left: Vec<u8>, separator: &[u8], right: &[u8]) -> Vec<u8> {
     for (index, entry) in entries(right).enumerate() {
+        // The first child of `right` is no longer first, so it needs a valid separator.
         let is_ignored_key = index == 0 && height(right) > 0;
         push_entry(
             &mut left,
@@ -180,6 +181,7 @@ pub(super) fn is_less(a: &[u8], b: &[u8]) -> bool {
     a < b
 }
 
+/// Reads a LEB128 number of at most 9 bytes (63 bits), and advances `offset`.
 fn read_varint(bytes: &[u8], offset: &mut usize) -> Option<u64> {
     let mut number = 0;
     for group in 0..9 {

@@ -14,9 +14,11 @@ use crate::{KeyAccess, RedisError, RedisResult, VALUE_BYTES_MAX};
 const PAGE_SPLIT_BYTES: usize = 1024;
 /// A page that shrinks below this size is merged with a sibling, if both fit into one page.
 const PAGE_MERGE_BYTES: usize = PAGE_SPLIT_BYTES / 3;
+/// Holds a value of the maximum size, with 16 KiB for the item's key and encoding.
 pub const PAGE_BYTES_MAX: usize = VALUE_BYTES_MAX + 16 * 1024;
-/// A longer separator is refused even if it fits, or the order of insertion would decide whether a
-/// set of elements can be stored, and an import could fail.
+/// Two separators of this size fit into a page, and an inner node with more can be split. A longer
+/// separator is refused even where it fits. Otherwise the order of insertion would decide whether
+/// a set of elements can be stored, and an import could fail.
 const SEPARATOR_BYTES_MAX: usize = 500_000;
 /// Every write copies the header, so a root that exceeds its limit moves into pages.
 const LEAF_ROOT_BYTES_MAX: usize = 1024;
@@ -141,6 +143,7 @@ impl Pages<'_> {
             Target::Rank(_) => 0,
             Target::Key(key) => key.len(),
         };
+        // On average, a search reads half of the root.
         self.keys
             .charge_time(SEARCH_COST + root.node.len() / 2 + key_bytes)?;
         let height = node::height(&root.node);
@@ -159,7 +162,9 @@ impl Pages<'_> {
         }
         let node = self.node(root, page)?;
         let entry = find_item(node, target, &mut rank);
-        if node.first() != Some(&0) || rank > root.item_count {
+        // Unlike `node::height`, this also rejects an absent page, which is empty.
+        let is_leaf = node.first() == Some(&0);
+        if !is_leaf || rank > root.item_count {
             return Err(MALFORMED);
         }
         let result = read(node, entry.start);
@@ -274,7 +279,7 @@ impl TreeWriter<'_> {
         }
         let Pages { keys, key } = &mut self.pages;
         keys.splice_page(key, page, edit.range.clone(), &edit.bytes)?;
-        self.count_bytes(old_bytes, new_bytes);
+        self.update_usage(old_bytes, new_bytes);
         // A merge reads the siblings, so it is tried only when the page crosses the threshold.
         match new_bytes < PAGE_MERGE_BYTES && old_bytes >= PAGE_MERGE_BYTES {
             true => self.merge_with_sibling(parent),
@@ -296,10 +301,11 @@ impl TreeWriter<'_> {
         // A push beside a full page or a large item leaves that page as it is.
         let unchanged = stored.and_then(|(_, old)| parts.iter().position(|(_, part)| part == old));
         for (index, (separator, part)) in parts.iter().enumerate() {
+            // The unchanged part keeps the node's page. If all parts differ, the first takes it.
             let reused = stored.filter(|_| index == unchanged.unwrap_or(0));
             let (page, old) = reused.unwrap_or_else(|| (self.allocate(), &[]));
             if unchanged != Some(index) {
-                self.count_bytes(old.len(), 0);
+                self.update_usage(old.len(), 0);
                 self.write(page, part)?;
             }
             let separator = if index == 0 {
@@ -327,7 +333,7 @@ impl TreeWriter<'_> {
             let left_bytes = left_node.len();
             let merged = node::merge(left_node, right.key, &right_node);
             if merged.len() <= PAGE_SPLIT_BYTES {
-                self.count_bytes(left_bytes, 0);
+                self.update_usage(left_bytes, 0);
                 self.write(left_page, &merged)?;
                 self.delete(right_page, right_node.len())?;
                 let mut entry = Vec::new();
@@ -416,16 +422,16 @@ impl TreeWriter<'_> {
         if node.len() > PAGE_BYTES_MAX {
             return Err(ELEMENT_TOO_LARGE);
         }
-        self.count_bytes(0, node.len());
+        self.update_usage(0, node.len());
         self.pages.keys.put_page(self.pages.key, page, node)
     }
 
     fn delete(&mut self, page: u64, bytes: usize) -> RedisResult<()> {
-        self.count_bytes(bytes, 0);
+        self.update_usage(bytes, 0);
         self.pages.keys.delete_page(self.pages.key, page)
     }
 
-    fn count_bytes(&mut self, removed: usize, added: usize) {
+    fn update_usage(&mut self, removed: usize, added: usize) {
         self.usage.bytes = self
             .usage
             .bytes
