@@ -21,11 +21,11 @@ use eraft_core::record::{KIND_COMMANDS, records_without_checksum_check};
 use eraft_core::store::internals::{
     CHANGE_LOG_FAMILY, ChangeLogHead, FORMAT_VERSION, GroupState, KEYSPACE_ID_BYTES, StoredValue,
     Tombstone, decode_identity_row, decode_stored_results, decode_walks, parse_log_base_key,
-    parse_page, parse_state_key, parse_tombstone_key,
+    parse_page, parse_state_key, parse_tombstone_key, row_key, row_type,
 };
 use eraft_core::store::{
-    AppliedPosition, ApplyMode, IncrementReader, KIND_INCREMENT, LogBase, MemoryDisk, Predecessor,
-    Store, StoreError, StoreOptions, is_valid_row,
+    AppliedPosition, ApplyMode, IncrementReader, LogBase, MemoryDisk, Predecessor, Store,
+    StoreError, StoreOptions, is_valid_row,
 };
 
 use crate::command::{
@@ -321,7 +321,7 @@ fn fuzz_increment(bytes: &mut [u8]) -> bool {
         let [Some(key), Some(value)] = lengths.map(|length| rest.split_off(..length)) else {
             return false;
         };
-        let key = [&[KIND_INCREMENT][..], &[0; 8], &[row_type], key].concat();
+        let key = row_key(/* sequence */ 0, row_type, key);
         if !reader.accept(&key, value) {
             return false;
         }
@@ -339,12 +339,17 @@ fn sample_increments() -> Samples {
         ]
         .concat()
     };
+    // A put (kind 1) of a one-byte key and a one-byte value, at revision 7.
+    let put = fbs::ChangeHeader::new(1, 0, 1, 1, 7, 0);
+    // The data row (kind 3) of the key `k`. Its value has a 9-byte header without a TTL.
+    let data_key = b"\x03k";
+    let stored_value = [1; 10];
     let rows = [
-        row(1, &[], &Predecessor::default().encode()),
-        row(2, &[], &fbs::ChangeHeader::new(1, 0, 1, 1, 7, 0).0),
-        row(2, &[], b"kv"),
-        row(3, b"\x03k", &[1; 10]),
-        row(4, b"\x03k", &[]),
+        row(row_type::PREDECESSOR, &[], &Predecessor::default().encode()),
+        row(row_type::CHANGES, &[], &put.0),
+        row(row_type::CHANGES, &[], b"kv"),
+        row(row_type::PUT, data_key, &stored_value),
+        row(row_type::DELETE, data_key, &[]),
     ];
     vec![rows.concat()]
 }

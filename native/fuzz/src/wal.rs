@@ -33,7 +33,7 @@ pub(crate) const ITEMS: Decoder = Decoder::new(
 );
 /// Fuzzes the file named `damage`, which records the progress of a repair.
 pub(crate) const REPAIR_STATE: Decoder =
-    Decoder::new("damage-note", sample_repair_states, |bytes| {
+    Decoder::new("repair-state", sample_repair_states, |bytes| {
         fix_leading_checksum(bytes);
         RepairState::decode(bytes)
             .map(|repair_state| {
@@ -108,9 +108,9 @@ fn open_and_repair(bytes: &mut [u8]) -> bool {
     write_file_durably(&fs, &segment_path(dir, 1), bytes).unwrap();
     let list_segments = || Ok(segment_numbers(&fs.list(dir).unwrap()));
     // With a non-empty list of groups, `open` repairs a corrupted WAL and reports those groups as
-    // damaged. With an empty list, corruption is an error. Any number will do as the repair id, so
-    // `SALT` is reused.
-    let open = |groups: &[u32]| recover_or_repair(&fs, dir, list_segments, groups, SALT);
+    // damaged. With an empty list, corruption is an error.
+    let open =
+        |groups: &[u32]| recover_or_repair(&fs, dir, list_segments, groups, /* repair id */ 7);
     open(&[1])
         .map(|_| drop(open(&[]).unwrap()))
         .map_err(|error| {
@@ -125,19 +125,24 @@ fn open_and_repair(bytes: &mut [u8]) -> bool {
         .is_ok()
 }
 
-/// Recomputes all checksums of a segment, including the chain that links its frames. The numbers
-/// are field offsets from `layout.rs`: 48 and 68 hold the previous frame's checksum, 60 the size of
-/// the body, and 64 the size of the items. Stops where the bytes run out.
+/// Recomputes all checksums of a segment, including the chain that links its frames. Stops where
+/// the bytes run out.
 fn fix_segment_checksums(mut bytes: &mut [u8]) -> Option<()> {
+    // Offsets within the segment header and the frame header; see `layout.rs`.
+    const SEGMENT_PREVIOUS_CHECKSUM: usize = 48;
+    const FRAME_BODY_LENGTH: usize = 60;
+    const FRAME_ITEMS_LENGTH: usize = 64;
+    const FRAME_PREVIOUS_CHECKSUM: usize = 68;
     let header = bytes.split_off_mut(..SEGMENT_HEADER_BYTES)?;
     fix_leading_checksum(header);
-    let mut previous_checksum = u32_at(header, 48);
+    let mut previous_checksum = u32_at(header, SEGMENT_PREVIOUS_CHECKSUM);
     loop {
         let frame_header = bytes.split_off_mut(..FRAME_HEADER_BYTES)?;
-        fix_checksum(frame_header, 68, previous_checksum);
+        fix_checksum(frame_header, FRAME_PREVIOUS_CHECKSUM, previous_checksum);
         fix_leading_checksum(frame_header);
-        let body = bytes.split_off_mut(..length_at(frame_header, 60)?)?;
-        let (items, records) = body.split_at_mut_checked(length_at(frame_header, 64)?)?;
+        let body = bytes.split_off_mut(..length_at(frame_header, FRAME_BODY_LENGTH)?)?;
+        let (items, records) =
+            body.split_at_mut_checked(length_at(frame_header, FRAME_ITEMS_LENGTH)?)?;
         let checksum = commit_checksum(frame_header, items, repair_record_checksums(records));
         previous_checksum = fix_checksum(bytes.split_off_mut(..FRAME_TRAILER_BYTES)?, 0, checksum);
     }

@@ -49,7 +49,7 @@ pub use apply::term_history::row_contradicts_entry;
 pub use backup::export::{IncrementExport, probe_for_backup};
 pub use backup::filter::RowFilter;
 pub use backup::replay::BackupReplay;
-pub use backup::rows::{BackupPosition, IncrementReader, KIND_INCREMENT, Predecessor};
+pub use backup::rows::{BackupPosition, IncrementReader, Predecessor};
 pub use db::inspect::{StoredGroup, inspect_store};
 pub use db::memory_disk::{InjectedDamage, MemoryDisk};
 pub use db::options::{Compression, StoreLimits, StoreOptions};
@@ -79,6 +79,7 @@ pub use txn::lock_table::TxnLockInfo;
 #[doc(hidden)]
 pub mod internals {
     pub use super::apply::sessions::decode_stored_results;
+    pub use super::backup::rows::{row_key, row_type};
     pub use super::db::change_log_family::CHANGE_LOG_FAMILY;
     pub use super::db::database::{FORMAT_VERSION, decode_identity_row};
     pub use super::db::keys::{

@@ -11,16 +11,16 @@ use crate::store::shard::replace::is_valid_row;
 use crate::store::watch::change_log::{CHANGE_HEADER_BYTES, Change, ChangeKind};
 
 /// The first byte of each key in an incremental backup. No row of the store has this kind.
-pub const KIND_INCREMENT: u8 = 5;
+const KIND_INCREMENT: u8 = 5;
 
-pub(super) mod row_type {
+pub mod row_type {
     pub const PREDECESSOR: u8 = 1;
     pub const CHANGES: u8 = 2;
     pub const PUT: u8 = 3;
     pub const DELETE: u8 = 4;
 }
 
-pub(super) fn row_key(sequence: u64, row_type: u8, store_key: &[u8]) -> Vec<u8> {
+pub fn row_key(sequence: u64, row_type: u8, store_key: &[u8]) -> Vec<u8> {
     let sequence = sequence.to_be_bytes();
     [&[KIND_INCREMENT][..], &sequence, &[row_type], store_key].concat()
 }
