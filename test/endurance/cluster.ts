@@ -1,7 +1,8 @@
 // The cluster of the endurance test: five `eraft serve` processes with TLS, and the means to inject faults into them. A
 // preloaded library, support/disk-faults.c, injects both disk and network faults.
+import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
-import { once } from 'node:events';
+import { EventEmitter, once } from 'node:events';
 import { appendFileSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { get } from 'node:https';
 import { text } from 'node:stream/consumers';
@@ -53,6 +54,7 @@ export class EnduranceCluster {
   executable = CLI_PATH;
   readonly #report: Report;
   readonly #checkIntervalMs: number;
+  readonly #memorySamples = new EventEmitter();
   #lastId = 0;
 
   constructor(report: Report, checkIntervalMs: number) {
@@ -80,6 +82,14 @@ export class EnduranceCluster {
     const options = { ...this.tls, agent: false, signal: AbortSignal.timeout(CALL_TIMEOUT_MS) };
     const [response] = await once(get(`https://${HOST}:${port}/metrics`, options), 'response');
     return await text(response);
+  }
+
+  /** Returns the resident size of a node after it has freed all garbage; see memory-probe.ts. */
+  async retainedBytes({ id, server }: Machine): Promise<number> {
+    assert.ok(server?.isRunning, `node ${id} is not running`);
+    process.kill(server.pid, 'SIGUSR2');
+    const [bytes] = await once(this.#memorySamples, String(id));
+    return bytes;
   }
 
   connect(): Promise<Client> {
@@ -117,7 +127,12 @@ export class EnduranceCluster {
       CLIENT_PORT: String(port),
       REDIS_PORT: String(redisPort),
     };
-    const launchOptions = { executable: this.executable, env, onLine: (line: string) => this.#onLogLine(id, line) };
+    const launchOptions = {
+      executable: this.executable,
+      runtime: [process.execPath, '--import', import.meta.resolve('./memory-probe.js')],
+      env,
+      onLine: (line: string) => this.#onLogLine(id, line),
+    };
     machine.server = await ServerProcess.launch(launchOptions, this.dataDir(machine), port, peerPort, ...flags);
   }
 
@@ -171,6 +186,7 @@ export class EnduranceCluster {
   #onLogLine(id: number, line: string): void {
     appendFileSync(this.#path(`node-${id}.log`), `${line}\n`);
     if (line === SERVING_MARKER) return;
+    if (line.includes('"event":"memory-sample"')) this.#memorySamples.emit(String(id), JSON.parse(line).residentBytes);
     if (!line.startsWith('{') || (line.includes('"level":"error"') && !EXPECTED_ERROR.test(line)))
       this.#report.fail(`the log of node ${id}`, line);
   }

@@ -3,7 +3,7 @@ import { readdirSync } from 'node:fs';
 import { LIMITS, MiB } from '../../ts/base/limits.js';
 import { collectGarbage } from '../support/garbage.js';
 import { BACKUP_DIR } from './backups.js';
-import type { EnduranceCluster } from './cluster.js';
+import type { EnduranceCluster, Machine } from './cluster.js';
 import { detectDrift, median, POINTS_MIN } from './drift.js';
 import type { Report } from './report.js';
 import { diskBytesOf, rssBytesOf } from './usage.js';
@@ -13,6 +13,7 @@ export const WARM_UP_MS = 3 * LIMITS.changeLogRetentionMs;
 /** The tolerated growth in open file descriptors. Their number varies with the open SST files and connections. */
 const FD_GROWTH_MAX = 32;
 const SERIES = [
+  ['nodeRss', 'memory'],
   ['nodeMemory', 'memory'],
   ['clientMemory', 'memory'],
   ['data', 'disk'],
@@ -44,11 +45,13 @@ export class Resources {
     this.#report = report;
   }
 
-  sample(): void {
+  async sample(): Promise<void> {
     const { machines } = this.#cluster;
-    const pid = machines[0]?.server?.pid ?? 0;
+    const sampled = machines[0] as Machine;
+    const pid = sampled.server?.pid ?? 0;
     const sizes = {
-      nodeMemory: rssBytesOf(pid),
+      nodeRss: rssBytesOf(pid),
+      nodeMemory: await this.#cluster.retainedBytes(sampled),
       clientMemory: retainedBytes(),
       clientRss: process.memoryUsage.rss(),
       data: machines.reduce((sum, machine) => sum + diskBytesOf(this.#cluster.dataDir(machine)), 0),
