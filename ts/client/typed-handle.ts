@@ -83,19 +83,8 @@ import { type CodecLookup, TypedTransaction } from './transaction/typed-transact
 import type { ChangePoller } from './watch/poller.js';
 import type { Watcher } from './watch/watch.js';
 import type { WriteBacklog } from './writes/batch-queue.js';
-import {
-  APPEND_DECODER,
-  deleteRangeDecoderFor,
-  INCREMENT_DECODER,
-  KEEP_TTL_DECODER,
-  PREVIOUS_DECODER,
-  REVISION_ONLY_DECODER,
-  type ResultDecoder,
-  SWAP_DECODER,
-  TOUCH_DECODER,
-  transactDecoderFor,
-  WriteCall,
-} from './writes/call.js';
+import { type ResultDecoder, WriteCall } from './writes/call.js';
+import { APPEND_DECODER, deleteRangeDecoderFor, INCREMENT_DECODER, KEEP_TTL_DECODER, PREVIOUS_DECODER, REVISION_ONLY_DECODER, SWAP_DECODER, TOUCH_DECODER, transactDecoderFor } from './writes/results.js';
 import { RangeDeletion } from './writes/range-deletion.js';
 import type { WriteRouter } from './writes/router.js';
 import { conditionCommand, keyConditionCommand, operationCommand } from './writes/transact-commands.js';

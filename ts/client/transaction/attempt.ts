@@ -9,7 +9,7 @@ import { MiB } from '../../base/limits.js';
 import { COMMAND, type Command } from '../../proto/command-batch.js';
 import type { RetainedBytes } from '../entry-codec.js';
 import { boundsOf, resolveRange } from '../range.js';
-import type { CommitResult } from '../writes/call.js';
+import type { CommitResult } from '../writes/results.js';
 import type { RequestOptions, StoredEntries, TransactionBackend } from './backend.js';
 import { ReadSet } from './read-set.js';
 import { applyWrites, type KeyWrites, NO_WRITES, needsStoredEntry, type StoredEntry, WriteSet } from './write-set.js';

@@ -14,7 +14,8 @@ import type { CachedReadBudget } from '../reads/cached-read-budget.js';
 import { ReadCall } from '../reads/call.js';
 import type { ReadRouter } from '../reads/router.js';
 import type { Scanner } from '../reads/scan.js';
-import { COMMIT_DECODER, type CommitResult, WriteCall } from '../writes/call.js';
+import { WriteCall } from '../writes/call.js';
+import { COMMIT_DECODER, type CommitResult } from '../writes/results.js';
 import type { WriteRouter } from '../writes/router.js';
 import type { StoredEntry } from './write-set.js';
 

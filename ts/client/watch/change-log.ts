@@ -15,7 +15,8 @@ import { SliceCopier } from '../../proto/slice-copier.js';
 import { abortError } from '../call.js';
 import type { ClientDeps } from '../deps.js';
 import { RAW_ENTRIES } from '../entry-codec.js';
-import { errorOf, type ResultDecoder, WriteCall } from '../writes/call.js';
+import { type ResultDecoder, WriteCall } from '../writes/call.js';
+import { errorOf } from '../writes/results.js';
 import type { WriteRouter } from '../writes/router.js';
 
 type ChangeLogDeps = Pick<ClientDeps, 'keepAliveClock' | 'lifecycle' | 'random' | 'singleRequests' | 'waitsInQueue'>;

@@ -1,7 +1,8 @@
 // The result of a Redis request, as the state machine reports it (proto/command.fbs). Replies are RESP-encoded, and held
 // in Latin-1 strings with one character per byte.
 
-import { errorOf, type ResultDecoder } from '../../client/writes/call.js';
+import type { ResultDecoder } from '../../client/writes/call.js';
+import { errorOf } from '../../client/writes/results.js';
 import { type RedisOutcome, rejectionOf } from '../../proto/result-batch.js';
 
 /**

@@ -16,7 +16,7 @@ import { type Clock, systemClock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { abortError } from '../../client/call.js';
 import type { Condition, KeyValue } from '../../client/key-value.js';
-import { errorOf, operationResultsOf } from '../../client/writes/call.js';
+import { errorOf, operationResultsOf } from '../../client/writes/results.js';
 import { conditionCommand, operationCommand } from '../../client/writes/transact-commands.js';
 import type { Caller } from '../../kv/auth/access-control.js';
 import { requestAsClient, retryLeaderChanges } from '../../kv/listener-request.js';
