@@ -36,7 +36,7 @@ import { TypedHandle } from './typed-handle.js';
 import { ChangeLogClient } from './watch/change-log.js';
 import { ChangePoller } from './watch/poller.js';
 import { Watcher } from './watch/watch.js';
-import { WriteBacklog } from './writes/batch-queue.js';
+import { WriteBacklog } from './writes/backlog.js';
 import { DependencyQueue } from './writes/dependency-queue.js';
 import { IsolatedShards } from './writes/isolated-shards.js';
 import { WritePipeline } from './writes/pipeline.js';

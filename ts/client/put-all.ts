@@ -7,7 +7,7 @@ import { COMMAND_HEADER_BYTES } from '../proto/command-batch.js';
 import { onAbort } from './abort.js';
 import { abortError } from './call.js';
 import { validateOptionNames } from './options.js';
-import type { WriteBacklog } from './writes/batch-queue.js';
+import type { WriteBacklog } from './writes/backlog.js';
 
 /** Reading pauses when the unconfirmed entries reach either limit, and resumes at half of both. */
 export const PUT_ALL_WINDOW = { entries: 16_384, bytes: 16 * MiB } as const;

@@ -82,7 +82,7 @@ import type { TransactionRunner } from './transaction/runner.js';
 import { type CodecLookup, TypedTransaction } from './transaction/typed-transaction.js';
 import type { ChangePoller } from './watch/poller.js';
 import type { Watcher } from './watch/watch.js';
-import type { WriteBacklog } from './writes/batch-queue.js';
+import type { WriteBacklog } from './writes/backlog.js';
 import { type ResultDecoder, WriteCall } from './writes/call.js';
 import { APPEND_DECODER, deleteRangeDecoderFor, INCREMENT_DECODER, KEEP_TTL_DECODER, PREVIOUS_DECODER, REVISION_ONLY_DECODER, SWAP_DECODER, TOUCH_DECODER, transactDecoderFor } from './writes/results.js';
 import { RangeDeletion } from './writes/range-deletion.js';

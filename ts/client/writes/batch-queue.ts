@@ -5,25 +5,13 @@
 import { EraftError, type Outcome } from '../../base/errors.js';
 import { DEBUG_ASSERTIONS, invariant } from '../../base/invariant.js';
 import { LIMITS } from '../../base/limits.js';
-import {
-  allocateWriteFrame,
-  COMMAND,
-  COMMAND_HEADER_BYTES,
-  type Command,
-  CommandBuffer,
-  type DecodedCommand,
-  decodeCommands,
-  EMPTY_BATCH_BYTES,
-  isRangeKind,
-  KIND_SPECS,
-  WRITE_FRAME_HEADERS_OFFSET,
-  writeFrameDataOffset,
-} from '../../proto/command-batch.js';
+import { allocateWriteFrame, COMMAND, type Command, CommandBuffer, type DecodedCommand, decodeCommands, EMPTY_BATCH_BYTES, isRangeKind, KIND_SPECS, WRITE_FRAME_HEADERS_OFFSET, writeFrameDataOffset } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
 import { ScratchPool } from '../../proto/growable-buffers.js';
 import { type CallLocation, isAwaited } from '../call.js';
 import type { Channel } from '../channel.js';
 import { batchTooLarge, keyEmpty, keyTooLarge, tooManyRanges, valueTooLarge } from '../size-errors.js';
+import { encodedBytes, type WriteBacklog } from './backlog.js';
 import type { WriteCall, WriteLocation } from './call.js';
 
 /** The `queuePosition` of a batch of lock renewals, which is ahead of all others. */
@@ -127,46 +115,6 @@ function finishFrame(scratch: CommandBuffer, scratchPool: ScratchPool<CommandBuf
   scratch.copyData(frame, writeFrameDataOffset(headerCount), 0, dataBytes);
   scratchPool.release(scratch);
   return frame;
-}
-
-/** The count and size of the unsent writes of all groups, their limits, and a pool of encoding buffers. */
-export class WriteBacklog {
-  #calls = 0;
-  /** The encoded size of the writes. */
-  #bytes = 0;
-  readonly scratchPool = new ScratchPool(() => new CommandBuffer());
-  readonly #callsMax: number;
-  readonly #bytesMax: number;
-
-  constructor(callsMax: number, bytesMax: number) {
-    this.#callsMax = callsMax;
-    this.#bytesMax = bytesMax;
-  }
-
-  /** The size at which the backlog is half full. */
-  get halfCapacity(): { calls: number; bytes: number } {
-    return { calls: this.#callsMax / 2, bytes: this.#bytesMax / 2 };
-  }
-
-  get isHalfFull(): boolean {
-    return 2 * this.#calls >= this.#callsMax || 2 * this.#bytes >= this.#bytesMax;
-  }
-
-  assertNotFull(): void {
-    if (this.#calls < this.#callsMax && this.#bytes < this.#bytesMax) return;
-    const message = `the client's write queue is full with ${this.#calls} writes and ${this.#bytes} bytes (see queueCommandsMax and queueBytesMax). Retry later`;
-    throw new EraftError('ERAFT_OVERLOADED', message, { bytes: this.#bytes, bytesMax: this.#bytesMax });
-  }
-
-  add(call: WriteCall): void {
-    this.#calls++;
-    this.#bytes += encodedBytes(call);
-  }
-
-  remove(call: WriteCall): void {
-    this.#calls--;
-    this.#bytes -= encodedBytes(call);
-  }
 }
 
 /** A FIFO queue of unsent batches. New calls are added to the last batch. */
@@ -378,6 +326,3 @@ function bytesMaxAlone(commands: readonly Command[]): number {
   return commands[0]?.kind === COMMAND.redis ? LIMITS.redisBatchBytesMax : LIMITS.batchBytesMax;
 }
 
-function encodedBytes(call: WriteCall): number {
-  return call.headerCount * COMMAND_HEADER_BYTES + call.dataBytes;
-}

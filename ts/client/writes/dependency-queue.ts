@@ -27,7 +27,8 @@ import type { Channel } from '../channel.js';
 import type { Lane, PipelineState } from '../pipeline.js';
 import type { QueueProgress } from '../queue-progress.js';
 import type { ClientShardMap, Shard } from '../shard-map.js';
-import { type UnbatchedWrite, type WriteBacklog, WriteQueue } from './batch-queue.js';
+import { type UnbatchedWrite, WriteQueue } from './batch-queue.js';
+import { type WriteBacklog } from './backlog.js';
 import type { WriteCall, WriteLocation } from './call.js';
 
 /** Identifies the pipeline for a write. */
