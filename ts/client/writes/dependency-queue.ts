@@ -1,8 +1,8 @@
 // The one queue in which a write waits if sending it could overtake an earlier write. It records what a write can
 // depend on:
 //
-// - The keys of the waiting writes, and of the unfinished writes outside the plain pipelines (see router.ts). Keys with
-//   equal hashes are treated as one key, which only adds ordering.
+// - The keys of the waiting writes, and of the unfinished writes outside the plain pipelines (tracked-writes.ts). Keys
+//   with equal hashes are treated as one key, which only adds ordering.
 // - The ranges in the conditions of those writes. A range cannot be compared with hashes, so a write that has one
 //   follows all earlier writes to the range's shards.
 // - *Barriers*, which cover a key range: the old range of a shard that has split, until its pipeline has drained, and
@@ -17,108 +17,27 @@
 // Assumes: a barrier shrinks or ends only when `release` routes all waiting writes again, in call order. No new
 //          write is routed while the queue `isOutdated`.
 // Tested:  test/unit/client/large-deletions.test.ts, test/unit/client/shards-random.test.ts
-import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { invariant } from '../../base/invariant.js';
-import { EMPTY_RANGE, hasKeys, type KeyRange, overlaps, RangeSet } from '../../base/key-range.js';
-import { extendHash, HASH_SEED } from '../../base/keyed-hash.js';
-import { COMMAND, COMMAND_FLAG, type Command, isRangeKind } from '../../proto/command-batch.js';
+import { EMPTY_RANGE, type KeyRange, overlaps, RangeSet } from '../../base/key-range.js';
+import { COMMAND, COMMAND_FLAG, type Command } from '../../proto/command-batch.js';
 import type { Channel } from '../channel.js';
-import type { Lane, PipelineState } from '../pipeline.js';
 import type { QueueProgress } from '../queue-progress.js';
-import type { ClientShardMap, Shard } from '../shard-map.js';
+import type { Shard } from '../shard-map.js';
+import type { WriteBacklog } from './backlog.js';
 import { type UnbatchedWrite, WriteQueue } from './batch-queue.js';
-import { type WriteBacklog } from './backlog.js';
 import type { WriteCall, WriteLocation } from './call.js';
+import { addRanges, anyTouches, type LocatedWrite, reachesShard, touches } from './located-write.js';
+import { type PipelineView, TrackedWrites } from './tracked-writes.js';
 
-/** Identifies the pipeline for a write. */
-export interface Route {
-  readonly lane: Lane;
-  readonly shard: Shard;
-}
-
-/** A pipeline whose writes others can depend on. See `WritePipeline`. */
-interface PipelineView extends Route {
-  readonly state: PipelineState;
-  readonly isStalled: boolean;
-  tryFinishSplit(): boolean;
-}
-
-/** What a write waits for. 'deletion in shard' applies to a write that does not name all of its keys. */
+/**
+ * What a write waits for:
+ * - `barrier`: a split or a deletion that covers its keys.
+ * - `deletion in shard`: a deletion anywhere in its shards, because the write does not name all of its keys.
+ * - `waiting write`: an earlier write in this queue.
+ * - `responses`: the responses to earlier writes in pipelines.
+ */
 type Obstacle = 'barrier' | 'deletion in shard' | 'waiting write' | 'responses';
-
-/** A write, with the key hashes and the shards that it touches. A step of a deleteRange has one shard and no hashes. */
-export interface LocatedWrite {
-  readonly call: WriteCall;
-  readonly commands: readonly Command[];
-  readonly hashes: readonly number[];
-  /** The ranges of its conditions. */
-  readonly ranges: readonly KeyRange[];
-  readonly shards: readonly Shard[];
-  /**
-   * The default coordinator. For a `transact` command, it is the shard with the highest Raft group id; for other
-   * commands, the shard of the first key. All clients use this rule, so their writes to the same keys reach the same
-   * coordinator, which can then lock the keys once for all of them.
-   */
-  readonly coordinator: Shard;
-}
-
-export function locateWrite(shardMap: ClientShardMap, call: WriteCall, commands: readonly Command[]): LocatedWrite {
-  const hashes: number[] = [];
-  const shards: Shard[] = [];
-  const ranges: KeyRange[] = [];
-  const addShard = (shard: Shard): void => {
-    if (!shards.some(({ group }) => group === shard.group)) shards.push(shard);
-  };
-  for (const command of commands) {
-    if (command.kind === COMMAND.countIs) {
-      const range = rangeOf(command);
-      if (hasKeys(range)) ranges.push(range);
-      shardMap.shardsOf(range).forEach(addShard);
-    }
-    // The `transact` command that starts a transaction has no key.
-    else if (command.key.length > 0) {
-      hashes.push(hashKey(command.key));
-      addShard(shardMap.shardForKey(command.key));
-    }
-  }
-  // A write without any key goes to the lowest shard.
-  const [first = shardMap.shardForKey('')] = shards;
-  const isFirstKeyCoordinator = commands[0]?.kind !== COMMAND.transact;
-  return {
-    call,
-    commands,
-    hashes,
-    ranges,
-    shards,
-    coordinator: isFirstKeyCoordinator ? first : shards.reduce((a, b) => (a.group > b.group ? a : b), first),
-  };
-}
-
-/** Hashes the key's bytes. The hash is keyed, because the users of a server share its client. */
-function hashKey(key: Bytes): number {
-  let hash = HASH_SEED;
-  for (let i = 0; i < key.length; i++) {
-    const byte = typeof key === 'string' ? key.charCodeAt(i) : (key[i] ?? 0);
-    if (byte > 0x7f && typeof key === 'string') return hashKey(Buffer.from(key));
-    hash = extendHash(hash, byte);
-  }
-  return hash;
-}
-
-interface TrackedWrite {
-  readonly call: WriteCall;
-  readonly hashes: readonly number[];
-  readonly shards: readonly Shard[];
-  readonly ranges: readonly KeyRange[];
-  readonly pipeline: PipelineView;
-}
-
-/** The tracked writes of one pipeline, in order, and the union of their ranges if they have any. */
-interface PipelineWrites {
-  readonly writes: TrackedWrite[];
-  ranges?: RangeSet | undefined;
-}
 
 interface DeletionBarrier {
   /** Recorded here because the deletion itself changes on a response, while writes are still waiting. */
@@ -130,6 +49,7 @@ interface DeletionBarrier {
 }
 
 export class DependencyQueue implements WriteLocation {
+  readonly tracked = new TrackedWrites();
   readonly #channel: Channel;
   readonly #backlog: WriteBacklog;
   readonly #progress: QueueProgress;
@@ -141,10 +61,6 @@ export class DependencyQueue implements WriteLocation {
   readonly #waitingGroups = new Set<number>();
   /** The groups in which all further writes wait for a deletion. */
   readonly #closedGroups = new Set<number>();
-  /** The writes in pipelines other than the plain ones, in the order in which they entered them. */
-  #tracked: TrackedWrite[] = [];
-  #trackedByKeyHash = new Map<number, TrackedWrite[]>();
-  #trackedByPipeline = new Map<PipelineView, PipelineWrites>();
   /** The pipelines whose shard has split. */
   readonly #splitBarriers = new Set<PipelineView>();
   readonly #deletionBarriers = new Map<WriteCall, DeletionBarrier>();
@@ -163,7 +79,7 @@ export class DependencyQueue implements WriteLocation {
   /** True if a new write can depend only on writes in the plain pipelines. Every write checks this. */
   get isClear(): boolean {
     return (
-      this.#tracked.length + this.#waitingGroups.size + this.#splitBarriers.size + this.#deletionBarriers.size === 0
+      this.tracked.all.length + this.#waitingGroups.size + this.#splitBarriers.size + this.#deletionBarriers.size === 0
     );
   }
 
@@ -248,92 +164,8 @@ export class DependencyQueue implements WriteLocation {
   /** Records a write in any other pipeline, until it has received a response. */
   track({ call, hashes, ranges, shards }: LocatedWrite, pipeline: PipelineView): void {
     const { deletion } = call.decoder;
-    if (deletion === undefined) this.#addTracked({ call, hashes, ranges, shards, pipeline });
+    if (deletion === undefined) this.tracked.add({ call, hashes, ranges, shards, pipeline });
     else this.#setDeletionBarrier(call, deletion.remaining, /* isDetached */ true);
-  }
-
-  /**
-   * Returns the pipeline that holds the tracked earlier writes to the same keys, undefined if there are none, or 'wait'
-   * if the write cannot be queued after them.
-   */
-  pipelineOfEarlierWrites(write: LocatedWrite): PipelineView | undefined | 'wait' {
-    const { call, hashes, coordinator } = write;
-    if (call.decoder.deletion !== undefined)
-      return this.#hasTrackedWriteIn(coordinator, call.order) ? 'wait' : undefined;
-    let pipeline: PipelineView | undefined;
-    const lastByKey = hashes.map((hash) => this.#unfinishedWrites(hash)?.at(-1));
-    for (const earlier of lastByKey.concat(this.#lastByRange(write))) {
-      if (earlier === undefined) continue;
-      // A settled call here has timed out or was aborted, but may still be applied. The last condition is true if the
-      // earlier writes are in two different pipelines.
-      if (
-        earlier.call.isSettled ||
-        earlier.pipeline.state === 'detached' ||
-        earlier.pipeline !== (pipeline ?? earlier.pipeline)
-      )
-        return 'wait';
-      pipeline = earlier.pipeline;
-    }
-    return pipeline;
-  }
-
-  /** Returns the last earlier write of each pipeline that `write` must follow because one of the two has a range. */
-  #lastByRange({ call, commands, ranges }: LocatedWrite): TrackedWrite[] {
-    const found: TrackedWrite[] = [];
-    for (const { writes, ranges: trackedRanges } of this.#trackedByPipeline.values()) {
-      const isInTrackedRange = anyTouches(commands, trackedRanges);
-      if (ranges.length === 0 && !isInTrackedRange) continue;
-      const conflicts = (earlier: TrackedWrite): boolean =>
-        (isInTrackedRange && earlier.ranges.length > 0) || earlier.shards.some((shard) => reachesShard(shard, ranges));
-      const last = writes.findLast(
-        (earlier) => earlier.call.order < call.order && earlier.call.mayStillApply && conflicts(earlier),
-      );
-      if (last !== undefined) found.push(last);
-    }
-    return found;
-  }
-
-  #hasTrackedWriteIn(range: KeyRange, beforeOrder: number): boolean {
-    return this.#tracked.some(
-      ({ call, shards }) =>
-        call.order < beforeOrder && call.mayStillApply && shards.some((shard) => overlaps(shard, range)),
-    );
-  }
-
-  /** Returns true if a pending write to several shards has one of these keys. */
-  hasCrossShardWriteTo(hashes: readonly number[]): boolean {
-    const isPendingCrossShard = ({ shards, call }: TrackedWrite): boolean => shards.length > 1 && !call.isSettled;
-    return hashes.some((hash) => this.#trackedByKeyHash.get(hash)?.some(isPendingCrossShard));
-  }
-
-  /** Returns the tracked writes to a key, after dropping finished ones from the end of the list. */
-  #unfinishedWrites(hash: number): TrackedWrite[] | undefined {
-    const tracked = this.#trackedByKeyHash.get(hash);
-    while (tracked?.at(-1)?.call.mayStillApply === false) tracked.pop();
-    return tracked;
-  }
-
-  #addTracked(tracked: TrackedWrite): void {
-    this.#tracked.push(tracked);
-    const ofPipeline = this.#trackedByPipeline.get(tracked.pipeline) ?? { writes: [] };
-    this.#trackedByPipeline.set(tracked.pipeline, ofPipeline);
-    ofPipeline.writes.push(tracked);
-    ofPipeline.ranges = addRanges(ofPipeline.ranges, tracked.ranges);
-    for (const hash of tracked.hashes) {
-      const ofKey = this.#trackedByKeyHash.get(hash);
-      if (ofKey === undefined) this.#trackedByKeyHash.set(hash, [tracked]);
-      else ofKey.push(tracked);
-    }
-  }
-
-  /** Stops tracking the writes that have finished, or have returned to this queue. */
-  #pruneTracked(): void {
-    const kept = this.#tracked.filter(({ call }) => call.mayStillApply && call.location !== this);
-    this.#tracked = [];
-    // After `clear`, V8 would keep the finished writes alive until the next major garbage collection.
-    this.#trackedByKeyHash = new Map();
-    this.#trackedByPipeline = new Map();
-    for (const tracked of kept) this.#addTracked(tracked);
   }
 
   // The waiting writes.
@@ -353,7 +185,7 @@ export class DependencyQueue implements WriteLocation {
   addReturned(writes: readonly UnbatchedWrite[]): void {
     for (const { call, commands } of writes) this.#insert({ call, commands: withCrossShardFlag(commands, false) });
     this.#waiting = new Map([...this.#waiting].sort(([a], [b]) => a.order - b.order));
-    this.#pruneTracked();
+    this.tracked.prune(this);
     this.markOutdated();
   }
 
@@ -373,7 +205,7 @@ export class DependencyQueue implements WriteLocation {
   release(tryRoute: (call: WriteCall, commands: readonly Command[]) => boolean): void {
     // To amortize the cost, prune only once the middle write is settled: writes finish roughly in order, so about half
     // can then be removed.
-    if (this.#tracked[this.#tracked.length >> 1]?.call.isSettled) this.#pruneTracked();
+    if (this.tracked.all[this.tracked.all.length >> 1]?.call.isSettled) this.tracked.prune(this);
     if (!this.#liftBarriers() && !this.#mayRelease && !this.#isOutdated) return;
     this.#isOutdated = false;
     this.#mayRelease = false;
@@ -454,32 +286,6 @@ export class DependencyQueue implements WriteLocation {
     const reason = "waiting for earlier writes to complete, or for the new location of the key's shard";
     return this.#channel.causeOfDelay(new EraftError('ERAFT_UNAVAILABLE', reason));
   }
-}
-
-function rangeOf({ key, value }: Command): KeyRange {
-  return { first: Buffer.from(key), end: Buffer.from(value) };
-}
-
-function reachesShard(shard: Shard, ranges: readonly KeyRange[]): boolean {
-  return ranges.some((range) => overlaps(shard, range));
-}
-
-/** Creates the set for its first range, so that writes need no range lookups until then. */
-function addRanges(set: RangeSet | undefined, ranges: readonly KeyRange[]): RangeSet | undefined {
-  if (ranges.length === 0) return set;
-  const union = set ?? new RangeSet();
-  for (const range of ranges) union.add(range);
-  return union;
-}
-
-function anyTouches(commands: readonly Command[], ranges: RangeSet | undefined): boolean {
-  return ranges !== undefined && commands.some((command) => touches(command, ranges));
-}
-
-function touches(command: Command, ranges: RangeSet): boolean {
-  const { kind, key } = command;
-  if (isRangeKind(kind)) return ranges.overlaps(rangeOf(command));
-  return key.length > 0 && ranges.contains(Buffer.from(key));
 }
 
 /** Sets or clears the cross-shard flag of the first command. */

@@ -51,7 +51,8 @@ import { type QueuedBatch, type UnbatchedWrite, unbatchWrites, WriteQueue } from
 import { type WriteBacklog } from './backlog.js';
 import { type WriteCall } from './call.js';
 import { markBlockedCalls, settleApplied, settleWithoutStoredResults } from './results.js';
-import { type DependencyQueue, locateWrite } from './dependency-queue.js';
+import { type DependencyQueue } from './dependency-queue.js';
+import { locateWrite } from './located-write.js';
 import type { IsolatedShards } from './isolated-shards.js';
 import { SessionBatch, WriteSession, WriteSessions } from './session.js';
 

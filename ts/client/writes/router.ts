@@ -30,7 +30,9 @@ import { COMMAND, type Command, KIND_SPECS } from '../../proto/command-batch.js'
 import { LANE, type Lane, type PipelinePool } from '../pipeline.js';
 import type { Shard } from '../shard-map.js';
 import type { WriteCall } from './call.js';
-import { type LocatedWrite, locateWrite, type Route, withCrossShardFlag } from './dependency-queue.js';
+import { withCrossShardFlag } from './dependency-queue.js';
+import { type Route } from './tracked-writes.js';
+import { type LocatedWrite, locateWrite } from './located-write.js';
 import type { WriteDeps, WritePipeline } from './pipeline.js';
 
 export class WriteRouter {
@@ -153,7 +155,7 @@ export class WriteRouter {
       const earliest = this.#pipelines.find(group, LANE.plain)?.earliestUnfinishedOrder ?? Number.POSITIVE_INFINITY;
       invariant(earliest >= write.call.order, 'a write overtakes no plain write to its shards: group', group);
     }
-    const earlier = this.#deps.dependencies.pipelineOfEarlierWrites(write) ?? pipeline;
+    const earlier = this.#deps.dependencies.tracked.pipelineOfEarlierWrites(write) ?? pipeline;
     invariant(earlier === pipeline, 'a write enters the pipeline of the unfinished earlier writes to its keys');
   }
 
@@ -165,7 +167,7 @@ export class WriteRouter {
     // and the watch would miss them.
     if (this.#deps.shardMap.onlyShard !== undefined || (kind === COMMAND.retainChanges && !call.isBlocked))
       return { lane: LANE.plain, shard: coordinator };
-    const earlier = this.#deps.dependencies.pipelineOfEarlierWrites(write);
+    const earlier = this.#deps.dependencies.tracked.pipelineOfEarlierWrites(write);
     if (earlier === 'wait') return undefined;
     const isolatedShard = this.#deps.isolatedShards.findIsolated(shards, this.#deps.turn.now());
     const shard = isolatedShard ?? coordinator;
@@ -187,7 +189,7 @@ export class WriteRouter {
    */
   #canFollowCrossShardWrite(hashes: readonly number[], kind: number): boolean {
     if (!KIND_SPECS[kind]?.mayCrossShards || kind === COMMAND.append) return false;
-    return this.#deps.dependencies.hasCrossShardWriteTo(hashes);
+    return this.#deps.dependencies.tracked.hasCrossShardWriteTo(hashes);
   }
 
   #enqueuePlain(shard: Shard, call: WriteCall, commands: readonly Command[], isQueueHalfFull: boolean): void {
