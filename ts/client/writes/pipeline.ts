@@ -47,13 +47,13 @@ import type { ClientDeps } from '../deps.js';
 import { type InflightLimiter, SendWindow } from '../flow-control.js';
 import { LANE, type Lane, Pipeline } from '../pipeline.js';
 import type { Shard } from '../shard-map.js';
+import type { WriteBacklog } from './backlog.js';
 import { type QueuedBatch, type UnbatchedWrite, unbatchWrites, WriteQueue } from './batch-queue.js';
-import { type WriteBacklog } from './backlog.js';
-import { type WriteCall } from './call.js';
-import { markBlockedCalls, settleApplied, settleWithoutStoredResults } from './results.js';
-import { type DependencyQueue } from './dependency-queue.js';
-import { locateWrite } from './located-write.js';
+import type { WriteCall } from './call.js';
+import type { DependencyQueue } from './dependency-queue.js';
 import type { IsolatedShards } from './isolated-shards.js';
+import { locateWrite } from './located-write.js';
+import { markBlockedCalls, settleApplied, settleWithoutStoredResults } from './results.js';
 import { SessionBatch, WriteSession, WriteSessions } from './session.js';
 
 const REGISTRATION_TIMEOUT_MS_MIN = 1_000;
@@ -256,12 +256,12 @@ export class WritePipeline extends Pipeline {
       batch.markKeysMoved();
       this.#onStaleRoute(batch);
     } else if (result.status === BATCH_STATUS.sessionUnknown || result.status === BATCH_STATUS.wrongSecret)
-      this.#onSessionUnknown(batch);
+      this.#expireSession(batch);
     else this.#onApplied(batch, result);
   }
 
   #onCopyEnded(batch: SessionBatch): void {
-    batch.markAnswered();
+    batch.markCopyEnded();
     this.countInflight(-1, batch.frame.length);
   }
 
@@ -339,7 +339,7 @@ export class WritePipeline extends Pipeline {
     if (action !== 'resend-in-order' && action !== 'reroute') this.#recordFailure(batch, error);
     if (action === 'resend-in-order') this.#onSequenceGap(batch);
     else if (action === 'reroute') this.#onStaleRoute(batch);
-    else if (action === 'end-session') this.#onSessionUnknown(batch);
+    else if (action === 'end-session') this.#expireSession(batch);
     else if (action === 'fail') this.#rejectBatch(batch, error);
     else if (action === 'isolate-shard') this.#onBlocked(batch, error.shard);
     else this.retryLater(error);
@@ -373,10 +373,10 @@ export class WritePipeline extends Pipeline {
     this.#onCopyEnded(batch);
     if (batch.state === 'removed') return;
     this.lastError = new EraftError('ERAFT_KEY_LOCKED', 'some of the keys are locked by a cross-shard transaction');
-    if (batch.session.isExpired) this.#onSessionUnknown(batch);
+    if (batch.session.isExpired) this.#expireSession(batch);
     else this.retryLater(this.lastError);
     this.#dropIfAbandoned(batch);
-    // Neither case holds if one of those steps has removed the batch.
+    // Neither branch is taken if `#expireSession` or `#dropIfAbandoned` has removed the batch.
     if (batch.certainlyNotProposed) {
       if (markBlockedCalls(batch.contents.calls, result.results)) this.#onBlocked(batch);
     } else if (batch.state === 'in-doubt' && this.state !== 'detached') this.#detach();
@@ -406,7 +406,7 @@ export class WritePipeline extends Pipeline {
   onBatchLost(batch: SessionBatch): void {
     this.#onCopyEnded(batch);
     batch.markOutcomeUnknown();
-    if (batch.state !== 'removed' && batch.session.isExpired) this.#onSessionUnknown(batch);
+    if (batch.state !== 'removed' && batch.session.isExpired) this.#expireSession(batch);
   }
 
   /**
@@ -415,7 +415,7 @@ export class WritePipeline extends Pipeline {
    */
   #onSequenceGap(batch: SessionBatch): void {
     batch.markFollowsGap();
-    if (batch.session.isExpired) this.#onSessionUnknown(batch);
+    if (batch.session.isExpired) this.#expireSession(batch);
     else if (this.state === 'detached' && batch.certainlyNotProposed) this.#returnBlocked(this.#takeWritesFrom(batch));
     else if (batch.session.batches[0] === batch) this.retryLater();
     else this.turn.scheduleEnd();
@@ -450,11 +450,11 @@ export class WritePipeline extends Pipeline {
   }
 
   /**
-   * Handles a session that can no longer be used, usually because the cluster has evicted it. A batch whose copies were
+   * Ends the session of `batch`, usually because the cluster has evicted that session. A batch whose copies were
    * all rejected was not applied, and neither was any later batch, so these are requeued. The calls of a batch in doubt
    * fail with ERAFT_SESSION_EXPIRED.
    */
-  #onSessionUnknown(batch: SessionBatch): void {
+  #expireSession(batch: SessionBatch): void {
     const { session } = batch;
     session.isExpired = true;
     this.#retire(session);
@@ -517,15 +517,19 @@ export class WritePipeline extends Pipeline {
       onResponse: (body) => {
         // Registration is a command in the Raft log. Its revision becomes the session id.
         const { status, firstRevision } = decodeResultBatch(body);
-        if (status === BATCH_STATUS.wrongShard) this.#onRegistered(shard, 'wrong-shard');
+        if (status === BATCH_STATUS.wrongShard) this.#onRegistrationEnded(shard, 'wrong-shard');
         else if (status !== BATCH_STATUS.applied) throw malformed('registration response without a session id');
-        else this.#onRegistered(shard, new WriteSession(firstRevision, secret));
+        else this.#onRegistrationEnded(shard, new WriteSession(firstRevision, secret));
       },
       onRejected: (error) => {
-        if (error.code === 'ERAFT_WRONG_SHARD') this.#onRegistered(shard, 'wrong-shard');
-        else this.#onRegistered(shard, error.code === 'ERAFT_TIMEOUT' ? registrationTimeoutError(shard, error) : error);
+        if (error.code === 'ERAFT_WRONG_SHARD') this.#onRegistrationEnded(shard, 'wrong-shard');
+        else
+          this.#onRegistrationEnded(
+            shard,
+            error.code === 'ERAFT_TIMEOUT' ? registrationTimeoutError(shard, error) : error,
+          );
       },
-      onLost: () => this.#onRegistered(shard, 'lost'),
+      onLost: () => this.#onRegistrationEnded(shard, 'lost'),
     };
     // Time out no later than the earliest pending call, so that the error of a waiting write can name the cause. But
     // allow a minimum, or a nearly expired write would register a session and abandon it at once.
@@ -539,7 +543,7 @@ export class WritePipeline extends Pipeline {
   /**
    * If the cluster created a session despite an error or a lost connection, it is never used and is eventually evicted.
    */
-  #onRegistered(shard: Shard, result: WriteSession | EraftError | 'wrong-shard' | 'lost'): void {
+  #onRegistrationEnded(shard: Shard, result: WriteSession | EraftError | 'wrong-shard' | 'lost'): void {
     invariant(this.#sessions.current.state === 'registering', 'a registration ends once, and replaces no session');
     this.#sessions.current = { state: 'none' };
     this.countInflight(-1, 0);

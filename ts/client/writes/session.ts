@@ -78,7 +78,7 @@ export class SessionBatch implements ResponseHandler, WriteLocation {
     this.sentAt = now;
   }
 
-  markAnswered(): void {
+  markCopyEnded(): void {
     invariant(this.isInFlight, 'each copy of a batch is answered or lost once: sequence', this.sequence);
     this.lastCopy = 'ended';
   }
@@ -137,7 +137,10 @@ export class SessionBatch implements ResponseHandler, WriteLocation {
     return this.#pipeline.withdrawFromBatch(this, call);
   }
 
-  /** A node in this process rejects a copy that still waits for a leader: at once, or later from another thread. */
+  /**
+   * Asks the node to reject the last copy. A node in this process does so if the copy still waits for a leader: during
+   * this call, or later if the node runs on another thread.
+   */
   recall(onRejected: () => void): void {
     if (this.state !== 'unproposed' || this.requestId === undefined) return;
     this.#onRecalled ??= new Set();
@@ -171,8 +174,8 @@ export class WriteSession implements SessionCredentials {
   /** The batches without a result, in sequence order. */
   readonly batches: SessionBatch[] = [];
   /**
-   * True if the cluster has reported the session as unknown. Batches that are not yet in the log can no longer be
-   * applied.
+   * True if resending the session's batches is futile: the cluster has reported the session as unknown, or the client
+   * has lost the permission for a batch in doubt.
    */
   isExpired = false;
 
