@@ -84,8 +84,18 @@ import type { ChangePoller } from './watch/poller.js';
 import type { Watcher } from './watch/watch.js';
 import type { WriteBacklog } from './writes/backlog.js';
 import { type ResultDecoder, WriteCall } from './writes/call.js';
-import { APPEND_DECODER, deleteRangeDecoderFor, INCREMENT_DECODER, KEEP_TTL_DECODER, PREVIOUS_DECODER, REVISION_ONLY_DECODER, SWAP_DECODER, TOUCH_DECODER, transactDecoderFor } from './writes/results.js';
 import { RangeDeletion } from './writes/range-deletion.js';
+import {
+  APPEND_DECODER,
+  deleteRangeDecoderFor,
+  INCREMENT_DECODER,
+  KEEP_TTL_DECODER,
+  PREVIOUS_DECODER,
+  REVISION_ONLY_DECODER,
+  SWAP_DECODER,
+  TOUCH_DECODER,
+  transactDecoderFor,
+} from './writes/results.js';
 import type { WriteRouter } from './writes/router.js';
 import { conditionCommand, keyConditionCommand, operationCommand } from './writes/transact-commands.js';
 
@@ -131,7 +141,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
    */
   #runTraced<T>(operation: string, key: unknown, executor: Executor<T>): Promise<T> {
     const { traceSource } = this.#services;
-    // Without a trace source the caller is a listener, which reports no stacks.
+    // Only internal clients, such as those of a server, lack a trace source. They skip capturing the caller's stack.
     return traced(
       traceSource,
       operation,
@@ -321,8 +331,9 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   ): Promise<{ count: number }> {
     return traced(this.#services.traceSource, 'putAll', undefined, async () => {
       validateOptionNames('putAll', options, CALL_OPTION_NAMES);
-      const end = this.#assertOpenAndGetDeadline(options);
-      const deadline = options?.timeoutMs === undefined ? undefined : end;
+      const overallDeadline = this.#assertOpenAndGetDeadline(options);
+      // An explicit timeout covers all entries together. Otherwise each entry has the default timeout.
+      const deadline = options?.timeoutMs === undefined ? undefined : overallDeadline;
       const submit = (entry: PutEntry<Input<K>, Input<V>>, resolve: Resolve, reject: Reject): number => {
         const key = this.#codec.encodeKey(entry.key);
         const value = this.#codec.encodeValue(entry.value);
@@ -465,7 +476,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     const { lifecycle, turn, keepAliveClock, timeoutMs } = this.#services;
     lifecycle.assertOpen();
     if (options?.timeoutMs === undefined) return turn.now() + timeoutMs;
-    // The turn may have started long ago, and nothing extends this deadline.
+    // An explicit timeout is never extended, so it counts from now and not from the start of a possibly long turn.
     return keepAliveClock.now() + validateTimeout(options.timeoutMs, timeoutMs);
   }
 

@@ -60,6 +60,7 @@ export interface WebSocketOptions {
 
 /** The size of the buffer in which messages are combined into one write. */
 const SEND_BUFFER_BYTES = 64 * 1024;
+/** Two fixed bytes, a 64-bit length and the masking key. */
 const HEADER_BYTES_MAX = 14;
 const EMPTY = Buffer.alloc(0);
 
@@ -73,6 +74,7 @@ const TLS_PROBE_TIMEOUT_MS = 1_000;
 type State = 'dialling' | 'open' | 'closed';
 
 export class WebSocketClient implements MessageSink {
+  /** Names the step of connecting that is in progress, such as the DNS lookup. */
   readonly connectStep: () => string;
   readonly #events: WebSocketEvents;
   readonly #socket: Socket;
@@ -110,7 +112,7 @@ export class WebSocketClient implements MessageSink {
     this.#socket = tls?.connect(target) ?? connect(target);
     this.connectStep = trackConnectStep(this.#socket, target.host);
     this.#sendBuffer = new SendBuffer(this.#socket, SEND_BUFFER_BYTES);
-    // An idle client should not keep the process alive, so the socket is unref'd; pending calls do so with their own
+    // An idle client should not keep the process alive, so the socket is unref'd. Pending calls have their own ref'd
     // timers. For a host name with several addresses, each connection attempt creates a new native handle, which has to
     // be unref'd again.
     for (const event of ['connectionAttempt', 'connect']) this.#socket.on(event, () => this.#socket.unref());

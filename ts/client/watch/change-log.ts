@@ -1,5 +1,5 @@
-// Requests to a shard's change log. Watches read their events from it, and clients that wait for a distributed lock
-// learn from it that the lock is available.
+// The requests of watches and locks. Both submit a command, which can return a position in a shard's change log, and
+// then poll the log from there: a watch for its events, and the waiter of a lock to learn that the lock is available.
 import { sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import {
@@ -57,7 +57,7 @@ export class ChangeLogClient {
     });
   }
 
-  /** Like `submitCommand`, but the timeout restarts while the queue advances, if it does so for ordinary writes. */
+  /** Like `submitCommand`, but in a client with `waitsInQueue`, the timeout restarts whenever the queue advances. */
   queueCommand(command: Command, timeoutMs: number): Promise<CommandResult> {
     return new Promise((resolve, reject) => {
       this.#deps.lifecycle.assertOpen();
@@ -68,6 +68,7 @@ export class ChangeLogClient {
     });
   }
 
+  /** Fetches one page. An error with `noRetryCode` is thrown at once, instead of being retried until the deadline. */
   async fetchChanges(
     request: ChangeRequest,
     deadline: number,

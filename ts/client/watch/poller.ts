@@ -126,7 +126,7 @@ export class ChangePoller {
    * Waits until a watch of `range` has consumed all changes that were committed before this call.
    *
    * @param consumed - Returns the watch's current cursors.
-   * @returns False if that has not happened by the deadline.
+   * @returns False if the deadline has passed, or if the watch has no cursor for one of the range's shards.
    */
   async waitUntilCurrent(
     range: KeyRange,
@@ -177,6 +177,7 @@ export class ChangePoller {
         [...pages].map(([shardCursor, page]) => [shardCursor, advanceCursor(shardCursor, page)]),
       );
       shardCursors = shardCursors.flatMap((shardCursor) => advancedCursors.get(shardCursor) ?? shardCursor);
+      // Only changes of keys have a revision. A split has already been applied to the cursors.
       const changes = [...pages.values()].flatMap((page) => page.changes.filter((change) => 'revision' in change));
       if ([...pages].some(([shardCursor, page]) => hasProgress(shardCursor, page))) yield { changes, shardCursors };
       for (const [previous, page] of pages) {

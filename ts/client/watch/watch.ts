@@ -18,6 +18,8 @@ import { type ChangePoller, WATCHED_KINDS } from './poller.js';
 type WatcherDeps = Pick<ClientCore, 'clock' | 'lifecycle' | 'timeoutMs'>;
 
 const OPTION_NAMES = ['key', ...BOUNDS, 'initial', 'cursor', ...CALL_OPTION_NAMES];
+/** Keeps a very short `timeoutMs` from failing every attempt to restart a watch. */
+const RESTART_TIMEOUT_MS_MIN = 1_000;
 
 interface WatchPlan {
   readonly range: KeyRange;
@@ -124,7 +126,7 @@ export class Watcher {
     let cursors = startingCursors;
     const checkCursors = () =>
       this.#poller.assertCursorsResumable(cursors, this.#deps.clock.now() + plan.timeoutMs, plan.signal);
-    // Without `initial`, an unusable cursor fails the watch before its first batch. With it, it causes a `reset` below.
+    // An unusable cursor fails the watch before its first batch, unless `initial` allows the `reset` below.
     if (plan.isResumed && !plan.initial) await checkCursors();
     // An empty first batch gives the caller a cursor before any change arrives.
     yield createBatch([], cursors);
@@ -151,8 +153,7 @@ export class Watcher {
   async #restartWatch(plan: WatchPlan): Promise<ShardCursor[]> {
     for (;;) {
       try {
-        // Allow at least a second, so that a very short timeout cannot make every attempt fail.
-        return await this.#cursorsFromNow({ ...plan, timeoutMs: Math.max(plan.timeoutMs, 1_000) });
+        return await this.#cursorsFromNow({ ...plan, timeoutMs: Math.max(plan.timeoutMs, RESTART_TIMEOUT_MS_MIN) });
       } catch (error) {
         if (!isTransientError(error)) throw error;
       }

@@ -1,13 +1,25 @@
 // Batches of writes that have not been sent yet, and the queue in which they wait while too many bytes are in flight or
 // the transport is down. Each write pipeline (pipeline.ts) has one queue. *Sealing* a batch builds its frame: the
-// fixed-size headers of all commands, followed by their keys and values (the *data*). A plain write is one command. A
-// transaction is a `transact` command followed by its sub-commands.
-import { EraftError, type Outcome } from '../../base/errors.js';
+// fixed-size headers of all commands, followed by their keys and values (the *data*). A transaction is a `transact`
+// command followed by its sub-commands, and any other write is one command.
+import type { EraftError, Outcome } from '../../base/errors.js';
 import { DEBUG_ASSERTIONS, invariant } from '../../base/invariant.js';
 import { LIMITS } from '../../base/limits.js';
-import { allocateWriteFrame, COMMAND, type Command, CommandBuffer, type DecodedCommand, decodeCommands, EMPTY_BATCH_BYTES, isRangeKind, KIND_SPECS, WRITE_FRAME_HEADERS_OFFSET, writeFrameDataOffset } from '../../proto/command-batch.js';
+import {
+  allocateWriteFrame,
+  COMMAND,
+  type Command,
+  CommandBuffer,
+  type DecodedCommand,
+  decodeCommands,
+  EMPTY_BATCH_BYTES,
+  isRangeKind,
+  KIND_SPECS,
+  WRITE_FRAME_HEADERS_OFFSET,
+  writeFrameDataOffset,
+} from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
-import { ScratchPool } from '../../proto/growable-buffers.js';
+import type { ScratchPool } from '../../proto/growable-buffers.js';
 import { type CallLocation, isAwaited } from '../call.js';
 import type { Channel } from '../channel.js';
 import { batchTooLarge, keyEmpty, keyTooLarge, tooManyRanges, valueTooLarge } from '../size-errors.js';
@@ -45,6 +57,7 @@ export class QueuedBatch implements WriteLocation {
   pendingCallCount = 0;
   /** The number of deleteRange commands in the batch. */
   deleteRangeCount = 0;
+  /** The number of range conditions in the batch's transactions. */
   rangeConditionCount = 0;
   /** The buffer into which new calls are encoded. Undefined once the batch is dequeued and accepts no more calls. */
   scratch: CommandBuffer | undefined;
@@ -117,7 +130,7 @@ function finishFrame(scratch: CommandBuffer, scratchPool: ScratchPool<CommandBuf
   return frame;
 }
 
-/** A FIFO queue of unsent batches. New calls are added to the last batch. */
+/** A queue of unsent batches. New calls go to the last batch, except *urgent* ones: lock renewals go to the front. */
 export class WriteQueue {
   readonly #batches: QueuedBatch[] = [];
   readonly #channel: Channel;
@@ -325,4 +338,3 @@ export class WriteQueue {
 function bytesMaxAlone(commands: readonly Command[]): number {
   return commands[0]?.kind === COMMAND.redis ? LIMITS.redisBatchBytesMax : LIMITS.batchBytesMax;
 }
-

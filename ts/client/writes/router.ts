@@ -31,9 +31,9 @@ import { LANE, type Lane, type PipelinePool } from '../pipeline.js';
 import type { Shard } from '../shard-map.js';
 import type { WriteCall } from './call.js';
 import { withCrossShardFlag } from './dependency-queue.js';
-import { type Route } from './tracked-writes.js';
 import { type LocatedWrite, locateWrite } from './located-write.js';
 import type { WriteDeps, WritePipeline } from './pipeline.js';
+import type { Route } from './tracked-writes.js';
 
 export class WriteRouter {
   readonly #pipelines: PipelinePool<WritePipeline>;
@@ -63,7 +63,8 @@ export class WriteRouter {
     const { backlog, dependencies, shardMap, pending, turn } = this.#deps;
 
     // 1. Give the write its place in the call order, behind the writes that pipelines have returned.
-    //    The queue's limits do not apply to an application's unlock, because nothing would retry it.
+    //    The queue's limits do not apply to an application's unlock, because nothing would retry it. Such an unlock
+    //    comes from `ChangeLogClient.queueCommand`, and is recognized by its `queueTimeoutMs`.
     const isLimited = call.queueTimeoutMs === undefined || commands[0]?.kind !== COMMAND.unlock;
     if (isLimited) backlog.assertNotFull();
     if (dependencies.isOutdated) this.#releaseWaiting();
@@ -149,7 +150,7 @@ export class WriteRouter {
     return true;
   }
 
-  /** Checks a write that is about to enter a pipeline other than a plain one, without the cache of `order`s. */
+  /** Checks a write that is about to enter a pipeline other than a plain one, bypassing `#earliestPlainOrder`. */
   #assertKeepsOrder(write: LocatedWrite, pipeline: WritePipeline): void {
     for (const { group } of write.shards) {
       const earliest = this.#pipelines.find(group, LANE.plain)?.earliestUnfinishedOrder ?? Number.POSITIVE_INFINITY;
@@ -212,6 +213,7 @@ export class WriteRouter {
     return earliest < order;
   }
 
+  /** Returns true if the write leaves the dependency queue, because it was routed or settled. */
   readonly #tryRouteWaiting = (call: WriteCall, commands: readonly Command[]): boolean => {
     const result = call.resultIfObsolete();
     if (result !== undefined) {
