@@ -12,9 +12,10 @@ import { BUILD } from '../base/version.js';
 import { META_GROUP } from '../proto/frame.js';
 import { encodeGroupConf, type GroupConf, ROLE } from '../proto/group-conf.js';
 import { openStorage, recoverDataDir, type Storage } from '../storage/index.js';
+import { lastLogWriteTime, restoreLogWriteTime } from './log-write-time.js';
 import { type SurvivingLog, survivingLogOf } from './surviving-log.js';
 import { findSurvivingShards } from './surviving-shards.js';
-import { inspectSurvivor, lastLogWriteTime, restoreLogWriteTime, type Survivor } from './survivor.js';
+import { inspectSurvivor, type Survivor } from './survivor.js';
 
 /** The subdirectory that holds the copy in which a corrupted log is inspected. */
 const COPY_DIR = 'recovery-inspection';

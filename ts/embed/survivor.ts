@@ -1,8 +1,6 @@
 // Inspects a surviving node's data directory for unsafe recovery (recovery.ts). Roles and log positions are those of
 // the meta group.
-import { readdir, stat, utimes } from 'node:fs/promises';
 import { connect } from 'node:net';
-import { join } from 'node:path';
 import { sharedLookup, waitForLookup } from '../base/dns.js';
 import type { NodeInfo } from '../client/admin/cluster.js';
 import { type Member, ROLE } from '../proto/group-conf.js';
@@ -89,6 +87,7 @@ export async function inspectSurvivor(
   }
   const { usersFile } = storage;
   const lastRevision = Math.max(metaGroupState.nextRevision - 1, metaGroupState.appliedRevision);
+  // An empty table means that the users file was damaged, so the revision of the latest change is unknown.
   if ((usersFile.savedUsersRevision() ?? 0) > lastRevision || usersFile.savedUsers()?.length === 0)
     problems.push('its log may lack the latest changes to users, so revoked tokens could work again');
   problems.push(...shardProblems);
@@ -135,35 +134,4 @@ async function isReachable(address: string | undefined): Promise<boolean> {
     socket.once('timeout', () => finish(false));
     socket.once('error', () => finish(false));
   });
-}
-
-/**
- * Returns the WAL's files with their modification times. Errors are ignored, because opening the directory reports them
- * later.
- */
-async function logFiles(dir: string): Promise<{ readonly path: string; readonly modifiedAt: Date }[]> {
-  const logDir = join(dir, 'log');
-  const names = await readdir(logDir).catch(() => []);
-  const files = names.map(async (name) => {
-    const path = join(logDir, name);
-    const fileStat = await stat(path).catch(() => undefined);
-    return fileStat === undefined ? [] : [{ path, modifiedAt: fileStat.mtime }];
-  });
-  return (await Promise.all(files)).flat();
-}
-
-/** Returns the time of the last write to the WAL, or null if it has no files. */
-export async function lastLogWriteTime(dir: string): Promise<Date | null> {
-  const times = (await logFiles(dir)).map(({ modifiedAt }) => modifiedAt.getTime());
-  return times.length === 0 ? null : new Date(Math.max(...times));
-}
-
-/**
- * Resets the modification times that opening the WAL has changed to `original`, so that a later inspection reports the
- * same `lastWritten`.
- */
-export async function restoreLogWriteTime(dir: string, original: Date | null): Promise<void> {
-  if (original === null) return;
-  const touched = (await logFiles(dir)).filter(({ modifiedAt }) => modifiedAt > original);
-  await Promise.all(touched.map(({ path }) => utimes(path, original, original)));
 }
