@@ -10,7 +10,7 @@ import { checkBuildSupportsLevel, toBuildInfo } from '../base/feature-level.js';
 import { assertKnownOptions, assertOptionTypes, wrongType } from '../base/known-options.js';
 import { BUILD } from '../base/version.js';
 import { META_GROUP } from '../proto/frame.js';
-import { encodeGroupConf, type GroupConf, ROLE } from '../proto/group-conf.js';
+import { encodeGroupConf, type GroupConf, ROLE, settingsOf } from '../proto/group-conf.js';
 import { openStorage, recoverDataDir, type Storage } from '../storage/index.js';
 import { lastLogWriteTime, restoreLogWriteTime } from './log-write-time.js';
 import { type SurvivingLog, survivingLogOf } from './surviving-log.js';
@@ -57,19 +57,21 @@ export async function recover(options: RecoverOptions): Promise<string | null> {
     if (force && error.code === 'ERAFT_DATA_DAMAGED') return undefined;
     throw error;
   });
-  let confirmed: Survivor | undefined;
+  let confirmedCopy: Survivor | undefined;
   if (storage === undefined) {
-    confirmed = await inspectRepairedCopy(dir, lastWritten);
-    if (!(await mayProceed(confirmed))) return null;
+    // The data is corrupted. A repair changes the directory, so the operator first confirms its result on a copy.
+    confirmedCopy = await inspectRepairedCopy(dir, lastWritten);
+    if (!(await mayProceed(confirmedCopy))) return null;
     storage = await openSurvivor(dir, /* repair */ true);
   }
   let oldDataDir: string | null = null;
   try {
     const { survivor, log } = await inspect(storage, dir, lastWritten);
     // The directory was not locked while its repaired copy was confirmed, so its node may have run.
-    if (confirmed !== undefined && !isDeepStrictEqual(logPositionsOf(survivor), logPositionsOf(confirmed)))
+    if (confirmedCopy !== undefined && !isDeepStrictEqual(logPositionsOf(survivor), logPositionsOf(confirmedCopy)))
       throw new EraftError('ERAFT_DATA_LOCKED', `${dir} changed after it was inspected. Stop its node, and try again`);
-    if (confirmed !== undefined || (await mayProceed(survivor))) oldDataDir = await createNewCluster(storage, dir, log);
+    if (confirmedCopy !== undefined || (await mayProceed(survivor)))
+      oldDataDir = await createNewCluster(storage, dir, log);
   } finally {
     await storage.close();
     // Opening the log changed its modification time. Undo that, so that the next inspection reports the original time.
@@ -102,7 +104,7 @@ async function inspect(storage: Storage, dir: string, lastWritten: Date | null) 
 
 /**
  * Describes a directory with a corrupted log. Such a log can be opened only by repairing it, which sets its damaged
- * part aside, so this is done in a copy. The recovery itself needs as much disk space.
+ * part aside, so this is done in a copy. The copy needs no more disk space than the recovery itself.
  */
 async function inspectRepairedCopy(dir: string, lastWritten: Date | null): Promise<Survivor> {
   const copy = join(dir, COPY_DIR);
@@ -156,20 +158,14 @@ function createNewCluster({ token, identity }: Storage, dir: string, { conf }: S
  * Returns a configuration with this node as its only voter. The target number of voters is preserved, so nodes that
  * join later are promoted until it is reached. Continuous backup is the only setting that is not carried over.
  */
-function singleNodeConf(
-  { members, nextId, voters, level, splitLimits, costBudgets, readLeaseMs }: GroupConf,
-  nodeId: number,
-  directoryId: string,
-): GroupConf {
+function singleNodeConf(conf: GroupConf, nodeId: number, directoryId: string): GroupConf {
+  const { members, nextId } = conf;
   const address = members.get(nodeId)?.address;
   return {
     members: new Map([[nodeId, { directoryId, role: ROLE.voter, address }]]),
     nextId: Math.max(nextId ?? 0, nodeId + 1, ...[...members.keys()].map((memberId) => memberId + 1)),
-    voters,
-    level,
-    splitLimits,
-    costBudgets,
-    readLeaseMs,
+    ...settingsOf(conf),
+    backup: undefined,
   };
 }
 
