@@ -159,7 +159,7 @@ function readIpcMessages(chunks: readonly Buffer[]): unknown[] | undefined {
   const collect = (message: unknown): void => void results.push(message);
   new IpcChannel(socket as unknown as Socket, {
     onFrame: collect,
-    onControlMessage: collect,
+    onMessage: collect,
     onClose: () => undefined,
   });
   for (const chunk of chunks) listeners.get('data')?.(chunk);

@@ -1,5 +1,5 @@
 // The protocol between the owner of a shared directory and its clients. It carries the frames of the client protocol
-// and JSON control messages.
+// and JSON messages. Each such *payload* follows its length:
 //
 // ```text
 // | length u32 | client frame (its first byte is never 0) |
@@ -39,19 +39,19 @@ export type SerializedError = Pick<EraftError, 'code' | 'explanation'>;
 export interface IpcChannelEvents {
   /** `frame` is valid only during the call. Throwing an EraftError closes the channel. */
   onFrame(frame: Uint8Array): void;
-  onControlMessage(message: IpcMessage): void;
+  onMessage(message: IpcMessage): void;
   /** Always the last event. */
   onClose(): void;
 }
 
 const LENGTH_BYTES = 4;
-const CONTROL_MESSAGE_TAG = 0;
+const JSON_TAG = 0;
 
 /** One end of an IPC connection. It never keeps the process alive. */
 export class IpcChannel {
   readonly #socket: Socket;
   readonly #events: IpcChannelEvents;
-  /** Received bytes that do not yet form a message. Parsing resumes once there are `#neededBytes` of them. */
+  /** Received bytes that do not yet form a payload. Parsing resumes once there are `#neededBytes` of them. */
   #chunks: Buffer[] = [];
   #bufferedBytes = 0;
   #neededBytes = LENGTH_BYTES;
@@ -74,15 +74,15 @@ export class IpcChannel {
   }
 
   /**
-   * Sends a copy of `message`. Messages that are sent before the next `process.nextTick` callback are combined into one
+   * Sends a copy of `payload`. Payloads that are sent before the next `process.nextTick` callback are combined into one
    * write.
    */
-  send(message: Uint8Array): void {
+  send(payload: Uint8Array): void {
     const socket = this.#socket;
     if (!socket.writable) return;
-    const bytes = Buffer.allocUnsafe(LENGTH_BYTES + message.length);
+    const bytes = Buffer.allocUnsafe(LENGTH_BYTES + payload.length);
     // `writeUInt32LE` writes the length, and returns the offset after it.
-    bytes.set(message, bytes.writeUInt32LE(message.length));
+    bytes.set(payload, bytes.writeUInt32LE(payload.length));
     if (socket.writableCorked === 0) {
       socket.cork();
       nextTick(() => socket.uncork());
@@ -90,8 +90,8 @@ export class IpcChannel {
     socket.write(bytes);
   }
 
-  sendControl(message: IpcMessage): void {
-    this.send(Buffer.from(String.fromCharCode(CONTROL_MESSAGE_TAG) + JSON.stringify(message)));
+  sendMessage(message: IpcMessage): void {
+    this.send(Buffer.from(String.fromCharCode(JSON_TAG) + JSON.stringify(message)));
   }
 
   close(): void {
@@ -105,16 +105,16 @@ export class IpcChannel {
     let remaining = this.#chunks.length === 1 ? chunk : Buffer.concat(this.#chunks);
     while (!this.#socket.destroyed) {
       const length = remaining.length < LENGTH_BYTES ? 0 : remaining.readUInt32LE();
+      // Redis requests have the largest frames of the client protocol.
       if (length > LIMITS.redisFrameBytesMax)
         throw malformed(`an IPC message of ${length} bytes exceeds the frame size limit`);
       this.#neededBytes = LENGTH_BYTES + length;
       if (remaining.length < this.#neededBytes) break;
-      const message = remaining.subarray(LENGTH_BYTES, this.#neededBytes);
+      const payload = remaining.subarray(LENGTH_BYTES, this.#neededBytes);
       remaining = remaining.subarray(this.#neededBytes);
       // The spread turns any JSON value, even null, into an object, so that the handler can safely read `kind`.
-      if (message[0] === CONTROL_MESSAGE_TAG)
-        this.#events.onControlMessage({ ...JSON.parse(message.toString('utf8', 1)) });
-      else this.#events.onFrame(message);
+      if (payload[0] === JSON_TAG) this.#events.onMessage({ ...JSON.parse(payload.toString('utf8', 1)) });
+      else this.#events.onFrame(payload);
     }
     this.#chunks = remaining.length === 0 ? [] : [remaining];
     this.#bufferedBytes = remaining.length;

@@ -7,7 +7,7 @@ type FrameRequester = Parameters<FrameService['handle']>[1];
 /** A connection to the owner of a shared directory. The Store's transport uses it in place of a local node. */
 export class IpcClient implements FrameService {
   readonly channel: IpcChannel;
-  /** Resolves when the connection closes, with true if the owner had sent a control message. */
+  /** Resolves when the connection closes, with true if the owner had sent an `IpcMessage`. */
   readonly closed: Promise<boolean>;
   readonly #socket: Socket;
   /** Receives all responses. The Store's transport is the only sender of requests. */
@@ -25,7 +25,7 @@ export class IpcClient implements FrameService {
         this.#requester?.reply(frame);
         if (this.#requester?.sendCapacity === 'none') socket.pause();
       },
-      onControlMessage: (message) => {
+      onMessage: (message) => {
         ownerResponded = true;
         onMessage(message, this);
       },

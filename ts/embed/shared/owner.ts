@@ -27,7 +27,7 @@ const CONNECTIONS_MAX = 4_096;
 
 export class DirectoryOwner {
   readonly node: KvNode;
-  readonly #onMessage: (controlMessage: IpcMessage) => void;
+  readonly #onMessage: (message: IpcMessage) => void;
   readonly #connections = new Set<IpcConnection>();
   /** The latest broadcast: a status, or the node's failure. A new client receives it first. */
   #lastMessage: IpcMessage;
@@ -39,7 +39,7 @@ export class DirectoryOwner {
    * @param onMessage - Receives the same messages as the IPC clients, on behalf of the embedded `Store` in this
    *   process.
    */
-  constructor(node: KvNode, onMessage: (controlMessage: IpcMessage) => void) {
+  constructor(node: KvNode, onMessage: (message: IpcMessage) => void) {
     this.node = node;
     this.#onMessage = onMessage;
     this.#term = node.service.status().term ?? 0;
@@ -81,7 +81,7 @@ export class DirectoryOwner {
   #accept(socket: Socket): void {
     const connection = new IpcConnection(socket, this.node, () => this.#connections.delete(connection));
     if (this.#connections.add(connection).size > CONNECTIONS_MAX) connection.channel.close();
-    else connection.sendControl(this.#lastMessage);
+    else connection.sendMessage(this.#lastMessage);
   }
 
   #statusMessage(): IpcMessage {
@@ -97,12 +97,12 @@ export class DirectoryOwner {
     return { kind: 'status', status, versions: [PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX] };
   }
 
-  #broadcast(controlMessage: IpcMessage): void {
-    if (this.#lastMessage.kind === 'failed' || isDeepStrictEqual(controlMessage, this.#lastMessage)) return;
-    this.#lastMessage = controlMessage;
-    for (const connection of this.#connections) connection.sendControl(controlMessage);
+  #broadcast(message: IpcMessage): void {
+    if (this.#lastMessage.kind === 'failed' || isDeepStrictEqual(message, this.#lastMessage)) return;
+    this.#lastMessage = message;
+    for (const connection of this.#connections) connection.sendMessage(message);
     // `#onMessage` receives nothing until `listen` has succeeded.
-    if (this.#stopListening !== undefined) this.#onMessage(controlMessage);
+    if (this.#stopListening !== undefined) this.#onMessage(message);
   }
 }
 
@@ -121,7 +121,7 @@ class IpcConnection implements Requester {
     this.#node = node;
     this.channel = new IpcChannel(socket, {
       onFrame: (frame) => this.#onFrame(frame),
-      onControlMessage: (controlMessage) => this.#onControlMessage(controlMessage),
+      onMessage: (message) => this.#onMessage(message),
       onClose: () => {
         this.alive = false;
         onClosed();
@@ -135,7 +135,7 @@ class IpcConnection implements Requester {
     // restrict who can connect.
     const caller = node.service.access.authenticate({ protocol: 'ipc', socket: {} });
     if (EraftError.is(caller)) {
-      this.sendControl({ kind: 'failed', error: serializeError(caller) });
+      this.sendMessage({ kind: 'failed', error: serializeError(caller) });
       socket.end();
     } else this.#caller = caller;
   }
@@ -150,8 +150,8 @@ class IpcConnection implements Requester {
     this.#applyBackpressure();
   }
 
-  sendControl(controlMessage: IpcMessage): void {
-    if (this.alive) this.channel.sendControl(controlMessage);
+  sendMessage(message: IpcMessage): void {
+    if (this.alive) this.channel.sendMessage(message);
     this.#applyBackpressure();
   }
 
@@ -168,13 +168,13 @@ class IpcConnection implements Requester {
     else this.reply(encodeError(rejection, group, request));
   }
 
-  #onControlMessage(controlMessage: IpcMessage): void {
-    if (controlMessage.kind !== 'getReport' || this.#caller === undefined) return;
-    const rejection = this.#caller.authorize(() => [OBSERVE], controlMessage);
-    const { name } = controlMessage;
-    const refuse = (error: EraftError) => this.sendControl({ kind: 'reportError', name, error: serializeError(error) });
+  #onMessage(message: IpcMessage): void {
+    if (message.kind !== 'getReport' || this.#caller === undefined) return;
+    const rejection = this.#caller.authorize(() => [OBSERVE], message);
+    const { name } = message;
+    const refuse = (error: EraftError) => this.sendMessage({ kind: 'reportError', name, error: serializeError(error) });
     if (rejection !== undefined) refuse(rejection);
-    else reportOf(this.#node, name).then((report) => this.sendControl({ kind: 'report', name, report }), refuse);
+    else reportOf(this.#node, name).then((report) => this.sendMessage({ kind: 'report', name, report }), refuse);
   }
 }
 

@@ -114,7 +114,7 @@ export class SharedDirectory implements NodeHandle {
 
   async report<Name extends ReportName>(name: Name): Promise<NodeReports[Name]> {
     if (this.node !== undefined) return await reportOf(this.node, name);
-    if (!this.#reportRequests.has(name)) this.#ipcClient?.channel.sendControl({ kind: 'getReport', name });
+    if (!this.#reportRequests.has(name)) this.#ipcClient?.channel.sendMessage({ kind: 'getReport', name });
     const request = this.#reportRequests.get(name) ?? {};
     this.#reportRequests.set(name, request);
     await this.#waitFor(() => request.result !== undefined || this.node !== undefined, this.#timeoutMs);
@@ -208,7 +208,7 @@ export class SharedDirectory implements NodeHandle {
       if (this.#endReason !== undefined) this.#ipcClient.channel.close();
       else
         for (const name of this.#reportRequests.keys())
-          this.#ipcClient.channel.sendControl({ kind: 'getReport', name });
+          this.#ipcClient.channel.sendMessage({ kind: 'getReport', name });
       return this.#ipcClient;
     });
     const ownerResponded = (await ipcClient?.closed) === true;
