@@ -11,6 +11,7 @@ import type { NodeOptions } from './options.js';
 import { Store } from './store.js';
 
 const OPTION_NAMES = ['timeoutMs', 'logger', 'auth', 'rootToken', 'memoryBytes'];
+/** Ten years. */
 const ADVANCE_MS_MAX = 3_650 * 86_400_000;
 
 /** Options for {@link openMemoryStore}. They mean the same as for `Store.open`, but `memoryBytes` defaults to 256 MiB. */

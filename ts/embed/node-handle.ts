@@ -17,10 +17,10 @@ export interface NodeHandleEvents extends KvNodeEvents {
 /** The node's properties that a Store exposes synchronously. */
 export type NodeState = Pick<KvService, 'nodeId' | 'clusterId' | 'leader' | 'role'>;
 
-/** Stands in for the state of a node in another thread or process, until that has reported it. */
+/** Stands in for the state of a node in another thread or process, until the node's first status arrives. */
 export const INITIAL_STATE: NodeState = { nodeId: 0, clusterId: undefined, leader: undefined, role: 'follower' };
 
-/** What a store can ask its node, wherever that runs. */
+/** What a store can ask its node, wherever the node runs. */
 export interface NodeReports {
   metrics: MetricsSnapshot;
   safeToStop: StopSafety;

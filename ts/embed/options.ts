@@ -184,7 +184,8 @@ export function validateNodeOptions(apiName: string, options: NodeOptions, extra
         : 'peers must not be set';
     throw new EraftError('ERAFT_CONFIG', `${problem} when joining a cluster`);
   }
-  // A setting that is missing from the environment would otherwise give each instance a store of its own.
+  // An explicit `peers: undefined` usually comes from an unset environment variable. Accepting it would turn each node
+  // of the intended cluster into a standalone store.
   if (options.id !== undefined && 'peers' in options && options.peers === undefined && options.join === undefined)
     throw new EraftError(
       'ERAFT_CONFIG',

@@ -87,7 +87,7 @@ export interface ServeDefaults {
   readonly tuning: Tuning | undefined;
 }
 
-const RETRY_MS = 100;
+const LISTEN_RETRY_MS = 100;
 const loadServer = () => import('../server/server.js');
 
 /**
@@ -141,7 +141,7 @@ export class EmbeddedServer implements ServerHandle {
     if (this.isClosed) return;
     this.open(node).catch((error: unknown) => {
       if (!isRetry) this.#defaults.logger.warn('cannot listen for clients yet; retrying', { error });
-      systemClock({ keepAlive: false }).after(RETRY_MS, () => this.takeOver(node, /* isRetry */ true));
+      systemClock({ keepAlive: false }).after(LISTEN_RETRY_MS, () => this.takeOver(node, /* isRetry */ true));
     });
   }
 

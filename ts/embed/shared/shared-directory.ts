@@ -39,7 +39,8 @@ import { startWarmUp } from './warm-up.js';
 
 /** How long `open` waits by default for an owner that is still recovering. */
 const OPEN_TIMEOUT_MS = 30_000;
-/** The delay between connection attempts is a twentieth of the elapsed time, clamped to this range. */
+/** The delay between connection attempts is this share of the time without an owner, within `RETRY_DELAY_MS`. */
+const RETRY_DELAY_SHARE = 0.05;
 const RETRY_DELAY_MS = { min: 4, max: 250 };
 /** How long to retry if a port is in use. An exiting owner may release the lock before its ports. */
 const PORT_RELEASE_MS = 1_000;
@@ -163,8 +164,9 @@ export class SharedDirectory implements NodeHandle {
         ownerlessSince = clock.now();
         nextLockAttemptAt = ownerlessSince;
       } else {
+        const delayMs = Math.min(RETRY_DELAY_MS.max, Math.max(RETRY_DELAY_MS.min, elapsedMs * RETRY_DELAY_SHARE));
         // Sleep, but stop early if the store closes or fails.
-        await this.#waitFor(() => false, Math.min(RETRY_DELAY_MS.max, Math.max(RETRY_DELAY_MS.min, elapsedMs / 20)));
+        await this.#waitFor(() => false, delayMs);
       }
     }
   }
@@ -175,7 +177,7 @@ export class SharedDirectory implements NodeHandle {
    */
   async #tryBecomeOwner(elapsedMs: number): Promise<boolean> {
     // A known node id means that an earlier owner has sent its status.
-    const isTakeover = this.state.nodeId !== 0;
+    const isTakeover = this.state.nodeId !== INITIAL_STATE.nodeId;
     const { dir, mustExist, logger } = this.#options;
     this.#lockError = undefined;
     const node = await KvNode.open({ ...this.#options, mustExist: isTakeover || mustExist }).catch(
@@ -256,7 +258,7 @@ export class SharedDirectory implements NodeHandle {
     // A new owner may not know the cluster id yet. Stay detached, and so send no requests, until it has reported the
     // id.
     if (status.clusterId === undefined && previous.clusterId !== undefined) return;
-    // JSON omits an undefined address.
+    // JSON omits an undefined address. Restore the property, so that equal leaders compare as equal below.
     const leader = status.leader && { id: status.leader.id, address: status.leader.address };
     this.state = { ...status, leader };
     this.events.emit('status');
