@@ -38,6 +38,7 @@ export function ConfirmationDialog({ action, onClose }: { action: ClusterAction;
     let path: string | undefined;
     try {
       path = action.path(form);
+      // The node's timeout, in milliseconds, is shorter than `REQUEST_TIMEOUT_MS` in api.ts.
       await requestJson(`cluster/${path}&timeout=10000${path === riskyPath ? '&force=true' : ''}`, { method: 'POST' });
       close();
     } catch (error) {

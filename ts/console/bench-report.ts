@@ -14,6 +14,7 @@ function formatValue({ unit }: ChartAxis, value: number | null): string {
   if (value === null) return '';
   if (unit === 'count') return formatCompact(value);
   if (unit === 'percentile') return `p${Number((100 - 100 / 10 ** value).toFixed(4))}`;
+  // The value is in microseconds. From 999.5 ms, three significant digits would be shown as "1K ms".
   return value < 999_500 ? `${formatCompact(value / 1e3)} ms` : `${formatCompact(value / 1e6)} s`;
 }
 

@@ -64,7 +64,7 @@ export function previewKey(json: JsonBytes): string {
   return text.length > PREVIEW_LENGTH ? `${startOf(text)}…` : text;
 }
 
-/** Does not split a surrogate pair, half of which would be shown as other bytes. */
+/** Truncates text for a preview. Drops half of a surrogate pair at the end, which would be shown as other bytes. */
 const startOf = (text: string): string => text.slice(0, PREVIEW_LENGTH).replace(/\p{Cs}$/u, '');
 
 /** A multiple of 4, so that base64 can be truncated at this length. */

@@ -107,6 +107,7 @@ function Chart({ spec, points }: { spec: ChartSpec; points: readonly TrendPoint[
  */
 function toPlotData({ lines }: ChartSpec, points: readonly TrendPoint[]): uPlot.AlignedData {
   const rows = points.flatMap((point, i): (Partial<TrendPoint> & { timeMs: number })[] => {
+    // One or two missing samples do not interrupt the line.
     const followsGap = point.timeMs - (points[i - 1] ?? point).timeMs > 3 * SAMPLE_INTERVAL_MS;
     return followsGap ? [{ timeMs: point.timeMs - 1 }, point] : [point];
   });

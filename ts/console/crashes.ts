@@ -30,7 +30,7 @@ export function withRecentCrashes(
     remedy:
       "Look for the cause in the node's log, and in `dmesg` for a lack of memory. `eraft events` shows the times.",
   } as const;
-  // Current problems are more urgent.
+  // The finding goes after the current problems, which are more urgent, and before the notes.
   const problemCount = findings.filter(({ severity }) => severity !== 'note').length;
   return {
     state: state === 'ok' ? 'warning' : state,

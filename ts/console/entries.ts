@@ -44,7 +44,7 @@ export async function getEntry(key: string): Promise<DisplayedEntry | undefined>
   return (await listRange(`gte=${bound}&lte=${bound}`)).entries[0];
 }
 
-/** If the cluster is unavailable (HTTP 503 or above), falls back to a stale read. */
+/** If the cluster is unavailable (HTTP 503 or above) after a timeout of two seconds, falls back to a stale read. */
 async function listRange(range: string): Promise<Listing> {
   try {
     return { ...(await scan(`${range}&timeout=2000`)), isStale: false };
@@ -60,6 +60,7 @@ async function scan(query: string): Promise<Omit<Listing, 'isStale'>> {
   for await (const line of readLines(await request(`scan?${query}&limit=${PAGE_ENTRIES_MAX + 1}`))) {
     if (entries.length === PAGE_ENTRIES_MAX || chars > PAGE_CHARS_MAX) return { entries, hasMore: true };
     const entry: (DisplayedEntry & { ttlMs?: number }) | { error: HttpError['body'] } = JSON.parse(line);
+    // The response has already begun with status 200, so a later failure arrives as a line.
     if ('error' in entry) throw new HttpError(503, entry.error);
     const expiresAtMs = entry.ttlMs === undefined ? undefined : Date.now() + entry.ttlMs;
     const { value = '' } = entry;
@@ -116,6 +117,7 @@ export function watchPrefix(prefix: string, onUpdate: (watchState: WatchState) =
     cursor = '';
     statusText = 'Watching. Some changes were missed.';
   };
+  // A stream that has ended is opened again after a second.
   const stop = poll(1_000, (signal) => streamChanges(signal).catch(onError));
   const stopUpdates = poll(UPDATE_INTERVAL_MS, async () => onUpdate(watchState));
   return () => {

@@ -7,7 +7,10 @@ import { Pager, TableHead, Timestamp } from './components.js';
 
 const EVENTS_PER_PAGE = 50;
 const RECENT_EVENTS = 5;
-/** For each type, the CSS class that sets the colour of its badge. */
+/**
+ * For each type, the CSS class that sets the colour of its badge; `unknown` is a neutral grey. The `backup-…` types are
+ * not listed: `EventTable` recognizes their failures and gaps by name.
+ */
 const TONES: Readonly<Record<string, string>> = {
   crash: 'critical',
   'node-unreachable': 'warning',

@@ -170,6 +170,7 @@ function useEditor(route: ConsoleRoute, prefix: string) {
     history.replaceState(null, '', keysLink(prefix, entry && escapeKey(entry.key)));
   };
   const close = (): void => {
+    // A write that finishes late must not close an editor that was opened since.
     if (latest.current !== state) return;
     show(undefined);
     history.replaceState(null, '', keysLink(prefix));

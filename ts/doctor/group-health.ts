@@ -38,6 +38,7 @@ export function assessGroups(status: ClusterStatus): { metaGroup: GroupHealth; s
     return { ...shard, leader, missing, state, lags: lags.filter((lag) => lag.shard === shard.id) };
   };
   const voters = idsOf(nodes).filter((id) => !learners.includes(id));
+  // The status has no size for the meta group. Until the first split, the largest store is a good estimate.
   const bytes = Math.max(0, ...nodes.map(({ storeBytes = 0 }) => storeBytes));
   const leader = status.leader ?? nodes.find(({ role }) => role === 'leader')?.id ?? null;
   // The id is `META_GROUP`, whose module the web console does not bundle.

@@ -1,4 +1,5 @@
 // The doctor's checks that every Raft group has a quorum and a leader, and that every node participates in replication.
+// The check of the nodes also reports removals in progress, too few voters, and nodes that lack access control.
 import { formatCount, formatIdList } from '../base/format.js';
 import type { NodeRole, NodeStatus } from '../proto/status.js';
 import { type Check, type CheckInput, type Finding, idsOf } from './finding.js';

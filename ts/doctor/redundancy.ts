@@ -29,6 +29,7 @@ export function* checkRedundancy(
       ...(isExposed(metaGroup) ? ['the cluster'] : []),
       ...(exposed.length > 0 ? [formatIdList('shard', idsOf(exposed))] : []),
     ];
+    // A node without the label counts as a location of its own.
     const locationCount = new Set(nodes.map(({ id, labels }) => labels?.[label] ?? id)).size;
     if (subjects.length > 0) yield poorSpreadFinding(subjects.join(' and '), label, locationCount);
   }
@@ -72,6 +73,7 @@ function* checkReplicaCounts(metaGroup: GroupHealth, shards: readonly GroupHealt
 }
 
 function poorSpreadFinding(subject: string, label: 'machine' | 'zone', locationCount: number): Finding {
+  // With fewer than three locations, one of them always has at least half of the votes.
   const isAvoidable = locationCount >= 3;
   return {
     code: 'poor-spread',

@@ -7,7 +7,7 @@ import { type GroupHealth, isParticipating } from './group-health.js';
 
 type Cause = ReplicaFault['cause'];
 
-/** A node does not vote for these causes until the group has a quorum without it. */
+/** A replica with one of these faults does not vote until the group has a quorum without it. */
 const NEEDS_QUORUM: readonly Cause[] = ['logRepair', 'lost', 'refused'];
 /** A node creates its replica once these causes have ended, which needs no quorum of the group. */
 const TEMPORARY: readonly Cause[] = ['notCreated', 'retained'];
@@ -46,7 +46,10 @@ export function nonVotingFinding(group: GroupHealth, nodes: readonly NodeStatus[
   };
 }
 
-/** The status may not show a joint configuration that is not committed, although elections already use it. */
+/**
+ * Returns the finding for a leaderless group that is moving and has a non-voting member. Elections may already use an
+ * uncommitted joint configuration that the status does not show, so learners count as possible voters.
+ */
 function lostDuringMoveFinding({ id, nodes: voters, learners }: GroupHealth, nodes: readonly NodeStatus[]) {
   const withLoss = nodesWith(NEEDS_QUORUM, id, nodes).filter((node) => [...voters, ...learners].includes(node));
   if (learners.length === 0 || withLoss.length === 0) return undefined;

@@ -67,6 +67,7 @@ export function appendTrendPoints(points: readonly TrendPoint[], newer: readonly
   const [first, last] = [newer[0], newer.at(-1)];
   if (first === undefined || last === undefined) return points;
   const kept = points.filter(({ timeMs }) => timeMs < first.timeMs && timeMs >= last.timeMs - TREND_WINDOW_MS);
+  // The window has a point at both of its ends, hence one more point than intervals.
   return [...kept, ...newer].slice(-1 - TREND_WINDOW_MS / SAMPLE_INTERVAL_MS);
 }
 
