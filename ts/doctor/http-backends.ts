@@ -22,8 +22,7 @@ export const checkHttpBackends: Check = function* ({ reachableNodes }) {
       severity: 'note',
       summary: 'the nodes use different web servers',
       explanation: 'they differ in their CPU time per request, and in some limits of HTTP.',
-      remedy:
-        'Remove the reason that `eraft status` gives for ws and restart that node, or set `--server ws` on all nodes.',
+      remedy: 'See why a node uses ws in `eraft status`. Fix and restart it, or set `--server ws` on all nodes.',
     };
   }
   return describeHttpBackends(reachableNodes).join('; ') || undefined;

@@ -15,7 +15,7 @@ export const checkProcesses: Check = function* ({ status, reachableNodes, nodesW
         code: 'clients-evicted',
         severity: 'warning',
         summary: `node ${id} has disconnected ${recentEvictions} of its clients in 10 minutes`,
-        explanation: 'they held memory in a full pool, which `eraft_pool_evictions_total` names.',
+        explanation: 'a memory pool was full. See `eraft_pool_evictions_total`.',
         remedy: 'Look for slow clients, or raise `--memory-bytes`.',
       };
     if (recentOverloads <= OVERLOADS_PER_MINUTE_MAX) continue;
@@ -23,7 +23,7 @@ export const checkProcesses: Check = function* ({ status, reachableNodes, nodesW
       code: 'overloaded',
       severity: 'warning',
       summary: `node ${id} has rejected ${recentOverloads} requests in the last minute`,
-      explanation: 'they exceeded a limit, which the error that the clients receive names.',
+      explanation: 'they exceeded a limit, named in their errors.',
       remedy: 'Reduce the concurrency of the clients, raise that limit, or spread the load over more shards and nodes.',
     };
   }
