@@ -14,19 +14,18 @@ mod batch;
 mod error;
 mod header;
 pub mod limits;
+mod payload;
 mod redis_reads;
 mod requests;
 mod split;
 
 pub use crate::generated::command_kinds::kind;
 pub use action::*;
-pub use batch::{
-    BatchView, Commands, CostBudgets, NewSession, PayloadError, SessionHeader, batches,
-    parse_batch, push_batch,
-};
+pub use batch::{BatchView, Commands, NewSession, SessionHeader, parse_batch};
 pub(crate) use eraft_redis::parse_number;
 pub use error::BatchError;
 pub use header::{COMMAND_HEADER_BYTES, NUMBER_MAX, flag};
+pub use payload::{CostBudgets, PayloadError, batches, push_batch};
 pub use redis_reads::RedisReads;
 pub use requests::{
     BlockingLocks, ParsedChangeRequest, ParsedScan, ReadRequest, ScanOutput, ScanSource,
