@@ -72,12 +72,13 @@ pub enum Action<'a> {
         item: &'a [u8],
     },
     TxnStep(TxnStep<'a>),
-    /// Replaces the cluster's backup record, like `Users`. It has no revision.
+    /// Replaces the cluster's backup record. `None` expects that there is none yet. This command
+    /// does not advance the shard's revision.
     BackupRecord {
         record: &'a [u8],
         expected_revision: Option<u64>,
     },
-    /// Appends to the cluster's event log. It has no revision.
+    /// Appends to the cluster's event log, without advancing the shard's revision.
     Events {
         batch_id: &'a [u8],
         lines: &'a [u8],

@@ -13,7 +13,8 @@ pub const TRANSACTION_RANGES_MAX: usize = 64;
 pub const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The largest Redis request or transaction, and the largest reply to one.
 pub const REDIS_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// The limit on a batch that consists of one Redis request.
+/// The limit on a batch that consists of one Redis request: 9.5 MiB. It leaves space beyond
+/// `REDIS_BYTES_MAX` for declared keys and scripts, and within `ENTRY_BYTES_MAX` for headers.
 pub const REDIS_BATCH_BYTES_MAX: usize = 9728 * 1024;
 /// The limit on a client frame with Redis requests or replies.
 pub const REDIS_FRAME_BYTES_MAX: usize = 10 * 1024 * 1024;
@@ -29,17 +30,18 @@ pub const DELETE_RANGE_KEYS_MAX: usize = 100_000;
 pub const READ_KEYS_MAX: usize = 16_384;
 pub const SCAN_PAGE_ENTRIES_MAX: usize = 16_384;
 pub const SCAN_PAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// The size of a group's change log.
+/// The largest size of a group's change log.
 pub const CHANGE_LOG_BYTES_MAX: usize = 128 * 1024 * 1024;
 pub const CHANGE_LOG_RETENTION_MS: usize = 10 * 60_000;
 pub const CLIENT_FRAME_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub const PEER_FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The limit for one encoded response. It leaves space in a client frame for the frame header and
-/// for the headers that `crate::engine` adds.
-pub(crate) const REPLY_BYTES_MAX: usize = CLIENT_FRAME_BYTES_MAX - 256;
-/// The same for a response with Redis replies.
-pub(crate) const REDIS_RESPONSE_BYTES_MAX: usize = REDIS_FRAME_BYTES_MAX - 256;
+/// The space in a client frame for its own header, and for the headers that `crate::engine` adds.
+const FRAME_HEADERS_BYTES: usize = 256;
+/// The limit on one encoded response.
+pub(crate) const REPLY_BYTES_MAX: usize = CLIENT_FRAME_BYTES_MAX - FRAME_HEADERS_BYTES;
+/// The limit on one encoded response with Redis replies.
+pub(crate) const REDIS_RESPONSE_BYTES_MAX: usize = REDIS_FRAME_BYTES_MAX - FRAME_HEADERS_BYTES;
 
 /// The size of one element of a page hint (see `store/redis/page_hint.rs`).
 pub(crate) const PAGE_WALK_BYTES: usize = 16;

@@ -22,7 +22,7 @@ pub struct RedisReads<'a> {
     pub log_time: u64,
     pub unix_micros: u64,
     pub seed: u64,
-    /// The budget of one call. Only its first command fails for exceeding it.
+    /// The cost budget that the commands share. Only the first command fails for exceeding it.
     pub cost_max: usize,
     /// In a scan, the number of items in the earlier parts of the reply.
     pub first_item: usize,
