@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use super::apply::{Applier, Runner};
 use super::apply_queue::ApplyQueue;
 use super::clock::Clock;
-use super::completions::Subscribers;
-use super::data_dir::DataDir;
+use super::completions::{Notify, Responder, Subscribers};
+use super::data_dir::{DataDir, DirWatch};
 use super::entry_prefetch::EntryPrefetcher;
 use super::error::{EngineError, ErrorCode};
 use super::file_reclaim;
@@ -28,7 +28,7 @@ use super::maintenance::{Maintainer, MaintenanceScheduler};
 use super::open::{GroupRecovery, OpenedDir};
 use super::options::Options;
 use super::prefetch::PrefetchPool;
-use super::reads::ReadPool;
+use super::reads::{ReadPool, ReadRequest};
 use super::reserve::DiskSpace;
 use super::snapshots::export::Exporter;
 use super::snapshots::requests::Job;
@@ -36,6 +36,7 @@ use super::snapshots::task::ReplicaLifecycle;
 use super::snapshots::worker::SnapshotWorker;
 use super::split::SplitChildren;
 use super::store_slot::StoreSlot;
+use super::users_file::UsersFile;
 use crate::wal::Wal;
 
 /// In stepped mode, the workers take turns once the engine has been busy for this many steps. Each
@@ -91,8 +92,9 @@ impl Core {
         clock: Clock,
         subscribers: Arc<Subscribers>,
     ) -> Core {
-        let OpenedDir { dir, identity, .. } = opened;
-        let (wal, store) = (Arc::new(opened.wal), Arc::new(opened.store));
+        let dir = opened.dir;
+        let wal = Arc::new(opened.wal);
+        let store = Arc::new(opened.store);
         let groups = Arc::new(opened.groups);
         let incarnations = Arc::new(IncarnationsFile::new(
             dir.clone(),
@@ -114,113 +116,11 @@ impl Core {
             groups.clone(),
             subscribers.clone(),
         ));
-
-        // What the threads wait on.
-        let apply_queue = Arc::new(ApplyQueue::default());
-        let read_queue = Arc::new(JobQueue::new());
-        let prefetch = Arc::new(PrefetchPool::new(options.cache_bytes, !options.stepped));
-        let maintenance = Arc::new(MaintenanceScheduler::new(
-            store.clone(),
-            disk_space.clone(),
-            &options,
-        ));
-        let snapshot_jobs = Arc::new(JobQueue::new());
-        let reclaim_signal = Arc::new(JobQueue::new());
-        let wake_all_threads = {
-            let (apply_queue, read_queue) = (apply_queue.clone(), read_queue.clone());
-            let (maintenance, snapshot_jobs) = (maintenance.clone(), snapshot_jobs.clone());
-            let (reclaim_signal, subscribers) = (reclaim_signal.clone(), subscribers.clone());
-            let prefetch = prefetch.clone();
-            move || {
-                apply_queue.wake_all_threads();
-                read_queue.wake_all();
-                prefetch.wake_all();
-                maintenance.wake_thread();
-                snapshot_jobs.wake_all();
-                reclaim_signal.wake_all();
-                subscribers.for_each(|queues| {
-                    // Wake the threads that wait for queue space, and then the JavaScript thread.
-                    queues.wake_blocked_producers();
-                    queues.wake();
-                });
-            }
-        };
-        let health = Arc::new(Health::new(wal.clone(), Box::new(wake_all_threads)));
-
-        let snapshot_worker = SnapshotWorker::new(
-            snapshot_jobs.clone(),
-            Exporter {
-                store: store.clone(),
-                groups: groups.clone(),
-                started_count: 0,
-                bootstrap_id: identity.bootstrap_id,
-                directory_id: identity.directory_id,
-                id_seed: [options.entropy_u64(8), options.entropy_u64(0)],
-            },
-            ReplicaLifecycle {
-                dir: dir.clone(),
-                store: store.clone(),
-                wal: wal.clone(),
-                groups: groups.clone(),
-                apply_queue: apply_queue.clone(),
-                split_children: split_children.clone(),
-                maintenance: maintenance.clone(),
-                disk_space: disk_space.clone(),
-                health: health.clone(),
-                incarnations: incarnations.clone(),
-                bootstrap_id: identity.bootstrap_id,
-            },
-        );
-        Core {
-            applier: Applier {
-                apply_queue: apply_queue.clone(),
-                wal: wal.clone(),
-                store: store.clone(),
-                groups: groups.clone(),
-                split_children: split_children.clone(),
-                maintenance: maintenance.clone(),
-                disk_space: disk_space.clone(),
-                health: health.clone(),
-                prefetcher: EntryPrefetcher {
-                    pool: prefetch.clone(),
-                    store: store.clone(),
-                    wal: wal.clone(),
-                    clock: clock.clone(),
-                    active_until_ms: Default::default(),
-                    pending_rows: Default::default(),
-                },
-                inline_bytes_max: options.inline_bytes_max,
-            },
-            reads: ReadPool {
-                jobs: read_queue,
-                store: store.clone(),
-                wal: wal.clone(),
-                prefetch,
-                clock: clock.clone(),
-                health: health.clone(),
-            },
-            busy_steps: AtomicUsize::new(0),
-            leases: Leases::new(clock.clone(), options.entropy_seed()),
-            maintainer: Maintainer {
-                scheduler: maintenance.clone(),
-                store: store.clone(),
-                wal: wal.clone(),
-                groups: groups.clone(),
-                incarnations: incarnations.clone(),
-                disk_space: disk_space.clone(),
-                dir_watch: opened.dir_watch,
-                clock: clock.clone(),
-                subscribers: subscribers.clone(),
-                health: health.clone(),
-                flush_retry: Default::default(),
-                incarnations_retry: Default::default(),
-                users: opened.users,
-                users_retry: Default::default(),
-            },
-            snapshot_worker: Mutex::new(snapshot_worker),
-            reclaim_signal,
+        let queues = WorkQueues::new(&options, &store, &disk_space);
+        let health = Arc::new(Health::new(wal.clone(), queues.waker(subscribers.clone())));
+        let builder = CoreBuilder {
             options,
-            identity: Mutex::new(identity),
+            identity: opened.identity,
             dir,
             clock,
             subscribers,
@@ -229,13 +129,11 @@ impl Core {
             incarnations,
             disk_space,
             split_children,
-            apply_queue,
-            maintenance,
-            snapshot_jobs,
             wal,
             store,
-            lock: opened.lock,
-        }
+            queues,
+        };
+        builder.build(opened.dir_watch, opened.users, opened.lock)
     }
 
     pub fn start_threads(self: &Arc<Self>) -> Result<Vec<JoinHandle<()>>, EngineError> {
@@ -308,5 +206,174 @@ impl Core {
             let _ = self.store.get().flush();
         }
         let _ = self.wal.close(); // the shutdown marker helps recovery but is not required
+    }
+}
+
+/// What the engine's threads wait on.
+#[derive(Clone)]
+struct WorkQueues {
+    apply_queue: Arc<ApplyQueue>,
+    read_queue: Arc<JobQueue<(ReadRequest, Responder)>>,
+    prefetch: Arc<PrefetchPool>,
+    maintenance: Arc<MaintenanceScheduler>,
+    snapshot_jobs: Arc<JobQueue<Job>>,
+    reclaim_signal: Arc<JobQueue<()>>,
+}
+
+impl WorkQueues {
+    fn new(options: &Options, store: &Arc<StoreSlot>, disk_space: &Arc<DiskSpace>) -> Self {
+        let maintenance = MaintenanceScheduler::new(store.clone(), disk_space.clone(), options);
+        Self {
+            apply_queue: Arc::default(),
+            read_queue: Arc::new(JobQueue::new()),
+            prefetch: Arc::new(PrefetchPool::new(options.cache_bytes, !options.stepped)),
+            maintenance: Arc::new(maintenance),
+            snapshot_jobs: Arc::new(JobQueue::new()),
+            reclaim_signal: Arc::new(JobQueue::new()),
+        }
+    }
+
+    /// Returns a function that wakes every waiting thread.
+    fn waker(&self, subscribers: Arc<Subscribers>) -> Notify {
+        let queues = self.clone();
+        Box::new(move || {
+            queues.apply_queue.wake_all_threads();
+            queues.read_queue.wake_all();
+            queues.prefetch.wake_all();
+            queues.maintenance.wake_thread();
+            queues.snapshot_jobs.wake_all();
+            queues.reclaim_signal.wake_all();
+            subscribers.for_each(|completions| {
+                // Wake the threads that wait for queue space, and then the JavaScript thread.
+                completions.wake_blocked_producers();
+                completions.wake();
+            });
+        })
+    }
+}
+
+/// Holds the shared components, and builds each worker from those that it uses.
+struct CoreBuilder {
+    options: Options,
+    identity: Identity,
+    dir: DataDir,
+    clock: Clock,
+    subscribers: Arc<Subscribers>,
+    health: Arc<Health>,
+    groups: Arc<Groups>,
+    incarnations: Arc<IncarnationsFile>,
+    disk_space: Arc<DiskSpace>,
+    split_children: Arc<SplitChildren>,
+    wal: Arc<Wal>,
+    store: Arc<StoreSlot>,
+    queues: WorkQueues,
+}
+
+impl CoreBuilder {
+    fn build(self, dir_watch: DirWatch, users: UsersFile, lock: DirLock) -> Core {
+        Core {
+            applier: self.applier(),
+            reads: self.read_pool(),
+            leases: Leases::new(self.clock.clone(), self.options.entropy_seed()),
+            maintainer: self.maintainer(dir_watch, users),
+            snapshot_worker: Mutex::new(self.snapshot_worker()),
+            reclaim_signal: self.queues.reclaim_signal,
+            busy_steps: AtomicUsize::new(0),
+            options: self.options,
+            identity: Mutex::new(self.identity),
+            dir: self.dir,
+            clock: self.clock,
+            subscribers: self.subscribers,
+            health: self.health,
+            groups: self.groups,
+            incarnations: self.incarnations,
+            disk_space: self.disk_space,
+            split_children: self.split_children,
+            apply_queue: self.queues.apply_queue,
+            maintenance: self.queues.maintenance,
+            snapshot_jobs: self.queues.snapshot_jobs,
+            wal: self.wal,
+            store: self.store,
+            lock,
+        }
+    }
+
+    fn applier(&self) -> Applier {
+        Applier {
+            apply_queue: self.queues.apply_queue.clone(),
+            wal: self.wal.clone(),
+            store: self.store.clone(),
+            groups: self.groups.clone(),
+            split_children: self.split_children.clone(),
+            maintenance: self.queues.maintenance.clone(),
+            disk_space: self.disk_space.clone(),
+            health: self.health.clone(),
+            prefetcher: EntryPrefetcher {
+                pool: self.queues.prefetch.clone(),
+                store: self.store.clone(),
+                wal: self.wal.clone(),
+                clock: self.clock.clone(),
+                active_until_ms: Default::default(),
+                pending_rows: Default::default(),
+            },
+            inline_bytes_max: self.options.inline_bytes_max,
+        }
+    }
+
+    fn read_pool(&self) -> ReadPool {
+        ReadPool {
+            jobs: self.queues.read_queue.clone(),
+            store: self.store.clone(),
+            wal: self.wal.clone(),
+            prefetch: self.queues.prefetch.clone(),
+            clock: self.clock.clone(),
+            health: self.health.clone(),
+        }
+    }
+
+    fn maintainer(&self, dir_watch: DirWatch, users: UsersFile) -> Maintainer {
+        Maintainer {
+            scheduler: self.queues.maintenance.clone(),
+            store: self.store.clone(),
+            wal: self.wal.clone(),
+            groups: self.groups.clone(),
+            incarnations: self.incarnations.clone(),
+            disk_space: self.disk_space.clone(),
+            dir_watch,
+            clock: self.clock.clone(),
+            subscribers: self.subscribers.clone(),
+            health: self.health.clone(),
+            flush_retry: Default::default(),
+            incarnations_retry: Default::default(),
+            users,
+            users_retry: Default::default(),
+        }
+    }
+
+    fn snapshot_worker(&self) -> SnapshotWorker {
+        SnapshotWorker::new(
+            self.queues.snapshot_jobs.clone(),
+            Exporter {
+                store: self.store.clone(),
+                groups: self.groups.clone(),
+                started_count: 0,
+                bootstrap_id: self.identity.bootstrap_id,
+                directory_id: self.identity.directory_id,
+                id_seed: self.options.snapshot_id_seed(),
+            },
+            ReplicaLifecycle {
+                dir: self.dir.clone(),
+                store: self.store.clone(),
+                wal: self.wal.clone(),
+                groups: self.groups.clone(),
+                apply_queue: self.queues.apply_queue.clone(),
+                split_children: self.split_children.clone(),
+                maintenance: self.queues.maintenance.clone(),
+                disk_space: self.disk_space.clone(),
+                health: self.health.clone(),
+                incarnations: self.incarnations.clone(),
+                bootstrap_id: self.identity.bootstrap_id,
+            },
+        )
     }
 }

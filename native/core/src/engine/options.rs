@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use super::error::{EngineError, ErrorCode};
+use crate::bytes::u64_at;
 
 pub use crate::store::Compression;
 
@@ -87,21 +88,19 @@ impl Options {
 
     /// Returns the directory id for a directory that is being formatted. It is never 0.
     pub(crate) fn new_directory_id(&self) -> u64 {
-        self.directory_id.unwrap_or(self.entropy_u64(16)).max(1)
+        self.directory_id
+            .unwrap_or(u64_at(&self.entropy, 16))
+            .max(1)
     }
 
     /// Returns a random number, the same on every call until the next start.
     pub(crate) fn entropy_seed(&self) -> u64 {
-        self.entropy_u64(24)
+        u64_at(&self.entropy, 24)
     }
 
-    /// Returns the eight bytes of `entropy` at byte `offset`.
-    pub(crate) fn entropy_u64(&self, offset: usize) -> u64 {
-        u64::from_le_bytes(
-            self.entropy[offset..offset + 8]
-                .try_into()
-                .expect("eight bytes"),
-        )
+    /// Returns the seed of snapshot ids, which is made of the same bytes as `random_id`.
+    pub(crate) fn snapshot_id_seed(&self) -> [u64; 2] {
+        [u64_at(&self.entropy, 8), u64_at(&self.entropy, 0)]
     }
 }
 
