@@ -83,6 +83,9 @@ pub struct CompletionQueues {
 
 /// Maximum number of in-flight requests plus untaken responses.
 const PENDING_RESPONSES_MAX: usize = 65_536;
+/// Replication has higher limits than clients, which therefore cannot starve it. The factor allows
+/// for the large responses that can take the clients past their own limit.
+const REPLICATION_LIMIT_FACTOR: usize = 3;
 
 /// Whom a request serves.
 #[derive(Clone, Copy)]
@@ -92,12 +95,10 @@ pub enum Purpose {
 }
 
 impl Purpose {
-    /// Replication has higher limits than clients, which therefore cannot starve it. The factor
-    /// allows for the large responses that can take the clients past their own limit.
     fn limit(self, client_limit: usize) -> usize {
         match self {
             Purpose::Client => client_limit,
-            Purpose::Replication => client_limit.saturating_mul(3),
+            Purpose::Replication => client_limit.saturating_mul(REPLICATION_LIMIT_FACTOR),
         }
     }
 }

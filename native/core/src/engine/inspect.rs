@@ -10,7 +10,9 @@ use super::identity::{Hex, Identity};
 use super::os_error::{exists, io_error, log_error, store_open_error};
 use super::snapshots::backup::find_backup_defect;
 use crate::snapshot::Reader;
-use crate::store::{IncrementReader, inspect_store, is_valid_row};
+use crate::store::{
+    IncrementReader, inspect_store, is_exported_data_key, is_exported_session_key, is_valid_row,
+};
 use crate::sys::{FileSystem, RealFileSystem};
 use crate::wal::{GroupState, inspect_log};
 
@@ -119,16 +121,10 @@ fn inspect_snapshot(reader: &mut Reader) -> Result<JsonObject, EngineError> {
         if let Some(increment) = &mut increment {
             return increment.accept(key, value);
         }
-        let is_valid = is_valid_row(key, value);
-        // The first key byte is the row kind (see store/db/keys.rs): 3 is client data, and 2 is a
-        // client session. A session has several rows, so count only its one head row ('h').
-        match key.first() {
-            Some(3) => keys += 1,
-            Some(2) if key.get(1) == Some(&b'h') => sessions += 1,
-            _ => {}
-        }
+        keys += u64::from(is_exported_data_key(key));
+        sessions += u64::from(is_exported_session_key(key));
         largest_value_bytes = largest_value_bytes.max(value.len());
-        is_valid
+        is_valid_row(key, value)
     })?;
     let (header, summary) = (reader.header(), reader.summary());
     let mut object = JsonObject::with_kind("snapshot");

@@ -75,6 +75,10 @@ const SPACE_CHECK_BYTES: u64 = 1024 * 1024;
 /// puts.
 const COST_PER_LOG_BYTE: usize = 16;
 
+/// The unflushed log is limited to the size of this many table files. A small disk has small table
+/// files, so it flushes earlier, and its log can be compacted earlier.
+const UNFLUSHED_TABLE_FILES_MAX: u64 = 4;
+
 impl MaintenanceScheduler {
     pub fn new(store: Arc<StoreSlot>, disk_space: Arc<DiskSpace>, options: &Options) -> Self {
         Self {
@@ -180,10 +184,9 @@ impl MaintenanceScheduler {
             .unflushed_log_bytes
             .fetch_add(bytes as u64, Ordering::Relaxed)
             + bytes as u64;
-        // A small disk flushes earlier, so that the log can be compacted earlier.
         let bytes_max = self
             .flush_log_bytes
-            .min(4 * self.disk_space.budget().file_bytes_max);
+            .min(UNFLUSHED_TABLE_FILES_MAX * self.disk_space.budget().file_bytes_max);
         if unflushed >= self.jittered_threshold(bytes_max) {
             self.unflushed_log_bytes.store(0, Ordering::Relaxed);
             self.request_flush();

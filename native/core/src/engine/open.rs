@@ -41,6 +41,9 @@ const FIRST_SEGMENT_BYTES: u64 = 1024 * 1024;
 /// WAL segments normally grow with the WAL. If the store flushes very often, they start to grow
 /// only once the WAL exceeds this size. Such a WAL usually stays small, and so opens quickly.
 const SMALL_WAL_BYTES: u64 = 16 * FIRST_SEGMENT_BYTES;
+/// A memtable is limited to the size of this many table files, which are small on a small disk.
+/// After a flush has run out of space, RocksDB resumes only once two memtables would fit.
+const MEMTABLE_TABLE_FILES_MAX: usize = 4;
 
 /// The state of one group in the WAL and the store at startup.
 #[derive(Clone, Debug)]
@@ -329,10 +332,9 @@ fn store_files(
             .table_file_bytes
             .min(space.file_bytes_max()),
         cache_bytes: options.cache_bytes,
-        // After a flush has run out of space, RocksDB resumes only once twice this much is free.
         memtable_bytes: options
             .memtable_bytes
-            .min(4 * space.file_bytes_max() as usize),
+            .min(MEMTABLE_TABLE_FILES_MAX * space.file_bytes_max() as usize),
         compression: options.compression,
         max_open_files: options.store_files_max,
         memory_disk: in_memory_disk,
@@ -350,7 +352,7 @@ fn store_files(
     // The number of cores respects a container's CPU quota.
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let store_options = store_options.with_compaction_threads_for(cores as u64, space.total_bytes);
-    let mut owner = Vec::with_capacity(28);
+    let mut owner = Vec::new();
     owner.extend_from_slice(&identity.bootstrap_id);
     owner.extend_from_slice(&identity.node_id.to_le_bytes());
     owner.extend_from_slice(&identity.directory_id.to_le_bytes());

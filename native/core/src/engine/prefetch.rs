@@ -26,6 +26,8 @@ const SLOW_READ: Duration = Duration::from_micros(100);
 const FAST_READS_MIN: u32 = 8;
 /// The most bytes that are loaded for one request.
 const REQUEST_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// The rows of at least this many requests must fit into the cache together.
+const REQUESTS_PER_CACHE_MIN: usize = 4;
 
 pub(crate) struct PrefetchPool {
     state: Mutex<State>,
@@ -70,7 +72,7 @@ impl PrefetchPool {
                 ..State::default()
             }),
             wake: Condvar::new(),
-            request_bytes_max: REQUEST_BYTES_MAX.min(cache_bytes / 4),
+            request_bytes_max: REQUEST_BYTES_MAX.min(cache_bytes / REQUESTS_PER_CACHE_MIN),
             is_enabled,
         }
     }

@@ -51,6 +51,7 @@ pub use backup::filter::RowFilter;
 pub use backup::replay::BackupReplay;
 pub use backup::rows::{BackupPosition, IncrementReader, Predecessor};
 pub use db::inspect::{StoredGroup, inspect_store};
+pub(crate) use db::keys::{is_exported_data_key, is_exported_session_key};
 pub use db::memory_disk::{InjectedDamage, MemoryDisk};
 pub use db::options::{Compression, StoreLimits, StoreOptions};
 pub use db::status::{CompactionSpace, StoreStatus};

@@ -120,6 +120,16 @@ pub(in crate::store) fn locate_exported_row(
     (prefix(keyspace, kind[0]), rest)
 }
 
+/// Returns true if a snapshot's row holds the value of a client's key.
+pub(crate) fn is_exported_data_key(exported_key: &[u8]) -> bool {
+    matches!(exported_key, [KIND_DATA, ..])
+}
+
+/// Returns true if a snapshot's row holds a client session, as opposed to its stored results.
+pub(crate) fn is_exported_session_key(exported_key: &[u8]) -> bool {
+    matches!(exported_key, [KIND_GROUP, SESSION_ROW_TAG, ..])
+}
+
 pub(in crate::store) const fn group_prefix(keyspace: u32) -> Prefix {
     prefix(keyspace, KIND_GROUP)
 }
