@@ -6,7 +6,8 @@ use std::path::Path;
 
 use super::data_dir::{IDENTITY_FILE, LOG_DIR, STORE_DIR};
 use super::error::{EngineError, ErrorCode};
-use super::identity::{Hex, Identity};
+use super::hex::Hex;
+use super::identity::Identity;
 use super::os_error::{exists, io_error, log_error, store_open_error};
 use super::snapshots::backup::find_backup_defect;
 use crate::snapshot::Reader;

@@ -5,7 +5,7 @@ use std::fmt;
 
 use crate::engine::cause::BackupDefect;
 use crate::engine::groups::META_GROUP;
-use crate::engine::identity::Hex;
+use crate::engine::hex::Hex;
 use crate::snapshot::Reader;
 
 /// Returns the first gap, overlap or misplaced snapshot of system keys, or `None` if the snapshots
