@@ -66,8 +66,8 @@ const UNWRITTEN_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// is this many times larger.
 const EXECUTE_INLINE_FACTOR: usize = 8;
 
-/// An entry of this cost is written at once. Only written entries are flushed, and a flush is what
-/// keeps them from being executed again after a crash.
+/// Entries that cost this much in one call (see `store/apply/cost.rs`) are written at once. Only
+/// written entries are flushed, and a flush keeps them from being executed again after a crash.
 const WRITE_AT_ONCE_COST: usize = 16 * 1024 * 1024;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
@@ -359,7 +359,8 @@ impl Applier {
     /// that failed.
     fn write_pending(&self, pending: Vec<PendingWrite>) -> bool {
         let damage = &self.store.damage;
-        // A damaged store drops the request. The entries remain in the log.
+        // A store that is read-only, because of damage or a discard, drops the request. The entries
+        // remain in the log.
         if damage.record().is_read_only {
             return true;
         }
@@ -510,8 +511,8 @@ impl Applier {
         Ok(())
     }
 
-    /// Succeeds if the failed work may be retried, and otherwise returns the error that stops the
-    /// storage engine. Counts transient errors in `attempts`.
+    /// Succeeds if the failed work may be retried, and otherwise returns its error. Counts
+    /// transient errors in `attempts`, and records a full disk.
     fn check_retry(&self, failure: ApplyError, attempts: &mut u32) -> Result<(), EngineError> {
         match failure {
             ApplyError::Busy => {}

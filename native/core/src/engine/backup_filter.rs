@@ -1,6 +1,6 @@
 //! Reduces a backup file to one key range while it is downloaded, so that a large backup can be
-//! restored in parts. The output is a valid backup with the same headers. Filtering every file of a
-//! chain gives a chain that restores exactly the keys in the range.
+//! restored range by range. The output is a valid backup with the same headers. Filtering every
+//! file of a chain gives a chain that restores exactly the keys in the range.
 
 use std::path::{Path, PathBuf};
 

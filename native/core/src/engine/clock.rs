@@ -24,7 +24,8 @@ impl Clock {
         self.micros() / 1_000
     }
 
-    /// Returns the time by which read leases expire. Unlike `ms`, it includes suspends.
+    /// Returns the time by which read leases expire. Unlike `ms`, it advances while the machine is
+    /// suspended.
     pub fn lease_ms(&self) -> f64 {
         match self {
             Clock::Real(_) => ms_since_boot(),

@@ -5,6 +5,9 @@
 //! large files open, so that deleting one only unlinks it. The thread then truncates the file in
 //! small steps.
 //!
+//! The scan for large files visits every file that RocksDB creates, so it also restricts the
+//! permissions of each file to its owner.
+//!
 //! SAFETY: a file that is in use is never truncated.
 //! Claim:   only files without any link are truncated.
 //! Why:     an unlinked file can never be linked or opened again, and the engine unlinks a file
@@ -88,17 +91,16 @@ impl FileReclaimer {
             self.shrinker.push(file, bytes);
         }
         self.shrinker.keep_newest(QUEUED_FILES_MAX);
-        self.open_large_files();
+        self.visit_files();
     }
 
-    fn open_large_files(&mut self) {
+    /// Restricts each file to its owner, and opens the large ones.
+    fn visit_files(&mut self) {
         for entry in fs::read_dir(&self.dir).into_iter().flatten().flatten() {
             let path = entry.path();
             let Ok(metadata) = entry.metadata() else {
                 continue;
             };
-            // Unrelated to reclaiming: this scan visits every new file anyway, so it also makes
-            // each one accessible to its owner only.
             restrict_to_owner(&path, &metadata);
             let is_large = metadata.is_file() && metadata.len() >= LARGE_FILE_BYTES;
             if !is_large

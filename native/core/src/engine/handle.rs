@@ -387,8 +387,8 @@ impl EngineHandle {
         })?
     }
 
-    /// Sets the simulated clock in stepped mode. The clock measures sync latency, and expires the
-    /// RocksDB snapshots that scans have pinned.
+    /// Sets the simulated clock in stepped mode. The clock measures sync latency, and expires read
+    /// leases and the RocksDB snapshots that scans have pinned.
     pub fn set_now(&self, ms: u64) -> Result<(), EngineError> {
         self.with_core(|core| core.clock.set_ms(ms))
     }
@@ -699,8 +699,8 @@ impl EngineHandle {
         })
     }
 
-    /// Like `read_from_memory`, but writes nothing unless the snapshot has every write that this
-    /// node has acknowledged, as in `get_cached`.
+    /// Like `read_from_memory`, but serves no batch unless the read snapshot has every write that
+    /// this node has acknowledged, as in `get_cached`.
     pub fn read_acknowledged(
         &self,
         group: u32,

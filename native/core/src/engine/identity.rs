@@ -21,8 +21,9 @@
 //!          were not restored, they cannot bootstrap an empty cluster either: in a cluster of n
 //!          nodes, an uninitialized node takes part only after ceil(n / 2) peers have recorded its
 //!          directory id. Each of the two would need the restored node.
-//! Assumes: `origin_id` is random; an uninitialized node checks its identity with enough peers
-//!          before it takes part (ts/multiraft/membership/membership.ts).
+//! Assumes: `origin_id` is not zero, and differs between backups; an uninitialized node checks its
+//!          identity with enough peers before it takes part
+//!          (ts/multiraft/membership/membership.ts).
 //! Tested:  tests/engine/restore.rs; test/integration/backup/backup.test.ts.
 
 use std::io;

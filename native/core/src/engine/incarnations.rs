@@ -130,8 +130,7 @@ pub(super) fn begin_incarnation(
         true => Incarnations::read(fs, dir)?,
         false => Incarnations::default(),
     };
-    // The WAL's salt and the snapshot ids also come from `entropy_seed`. The rotation gives this id
-    // a different value.
+    // The WAL's salt is also `entropy_seed`. The rotation gives this id a different value.
     incarnations.begin(options.entropy_seed().rotate_left(16));
     if options.track_incarnations {
         let written = incarnations.write(fs, dir);

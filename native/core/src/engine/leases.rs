@@ -69,8 +69,8 @@ impl Leases {
         }
     }
 
-    /// Begins or extends a lease. `log_time` estimates the leader's current one. `last_index` is
-    /// that of the group's log.
+    /// Begins or extends a lease. `log_time` estimates the leader's current log time.
+    /// `last_index` is the last index of the group's log.
     pub fn start(
         &self,
         group: u32,
@@ -162,6 +162,7 @@ impl Leases {
         Some((condition, lease.expires_at_ms))
     }
 
+    /// Returns true if the lease clock has not reached `expires_at_ms`.
     pub fn is_before(&self, expires_at_ms: f64) -> bool {
         self.clock.lease_ms() < expires_at_ms
     }

@@ -342,6 +342,7 @@ impl Maintainer {
         requests
     }
 
+    /// One pass over the store and the logs, which begins with a flush if `flush` is set.
     fn run_once(&self, flush: bool) {
         // Stops the node if the data directory was deleted or replaced.
         if let Err(error) = self.dir_watch.check() {
@@ -399,7 +400,7 @@ impl Maintainer {
         let (store, damage) = (self.store.get(), &self.store.damage);
         damage.update(|record| {
             // During a discard, `store` may be the old store or its placeholder, in which no group
-            // is marked as discarded. A store that is only stale has no `reason`.
+            // is marked as discarded. An undamaged store can be discarded too, and has no `reason`.
             if record.reason.is_none() && !record.is_discarding {
                 record.missing.retain(|group| store.is_discarded(*group));
             }

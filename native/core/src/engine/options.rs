@@ -48,7 +48,7 @@ pub struct Options {
     pub direct_io: bool,
     /// How long the WAL thread busy-polls for new work before it sleeps.
     pub poll_micros: u64,
-    /// The size of RocksDB's block cache.
+    /// The total size of RocksDB's block cache and the cache of recently read values.
     pub cache_bytes: usize,
     pub memtable_bytes: usize,
     pub compression: Compression,

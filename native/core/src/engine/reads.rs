@@ -1,5 +1,6 @@
 //! The read thread pool, for reads that may wait for the disk: point reads that miss the cache,
-//! scans and log entries. The rows of point reads are first loaded in parallel (see `prefetch.rs`).
+//! scans and log entries. A point read is first tried from memory, on the caller's thread. After a
+//! miss, its rows are loaded in parallel (see `prefetch.rs`), and then a read thread serves it.
 //!
 //! Requests complete in any order. Each response carries the tag of its request, an id that the
 //! caller chose.
@@ -282,10 +283,10 @@ impl ReadPool {
         }
     }
 
-    /// A peer discards its store once a scrub has found this one intact, so this also looks for
-    /// damage that the cache hides, within the limits in `checksums.rs`. Such damage has no key
-    /// range, so it is only recorded. The scrub's caller checks that record before it confirms
-    /// anything.
+    /// Ends a scrub by looking for damage that the cache hides, within the limits in
+    /// `checksums.rs`. A peer may discard its own store once this node's store is found intact.
+    /// Damage to a file has no key range, so it goes only into the `DamageRecord`, which the
+    /// scrub's caller checks before it confirms an intact copy.
     fn verify_files(&self) -> Result<(), EngineError> {
         let damage = &self.store.damage;
         if damage.is_store_damaged() {
