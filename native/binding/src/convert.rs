@@ -78,11 +78,16 @@ pub fn encode_lease_check(check: LeaseCheck) -> f64 {
     }
 }
 
-/// From the lowest bit: the kind (2 bits), whether a range is deleted (1), the number of range
-/// conditions (8) and the number of commands.
+/// Encodes a `VerifiedBatch` for ts/storage/outcomes.ts. From the lowest bit, it has the kind,
+/// whether a range is deleted, the number of range conditions and the number of commands.
 pub fn encode_verified_batch(batch: &BatchView<'_>) -> u32 {
-    const _: () = assert!(limits::TRANSACTION_RANGES_MAX < 1 << 8);
-    const _: () = assert!(limits::BATCH_COMMANDS_MAX < 1 << 19);
+    const DELETES_RANGE_SHIFT: u32 = 2;
+    const RANGE_COUNT_SHIFT: u32 = 3;
+    const COUNT_SHIFT: u32 = 11;
+    /// V8 represents an integer with this many bits without allocating.
+    const BITS_MAX: u32 = 30;
+    const _: () = assert!(limits::TRANSACTION_RANGES_MAX < 1 << (COUNT_SHIFT - RANGE_COUNT_SHIFT));
+    const _: () = assert!(limits::BATCH_COMMANDS_MAX < 1 << (BITS_MAX - COUNT_SHIFT));
     let kind = match batch {
         BatchView {
             is_txn_step: true, ..
@@ -94,7 +99,9 @@ pub fn encode_verified_batch(batch: &BatchView<'_>) -> u32 {
         _ => 0,
     };
     let deletes_range = u32::from(batch.delete_range_count > 0);
-    kind | deletes_range << 2 | (batch.range_condition_count as u32) << 3 | batch.count << 11
+    kind | deletes_range << DELETES_RANGE_SHIFT
+        | (batch.range_condition_count as u32) << RANGE_COUNT_SHIFT
+        | batch.count << COUNT_SHIFT
 }
 
 /// Returns `buffer[start..end]`, after a bounds check.

@@ -35,8 +35,8 @@ use crate::tasks::{Blocking, to_notify};
 /// and `step` drives all work.
 ///
 /// Indexes, terms, revisions and WAL sequence numbers are integers below 2^53. Buffers are borrowed
-/// only for the duration of a call; data that is needed later is copied. Only `open`, `close`,
-/// `markInitialized`, `setRepaired` and `digest` wait for the disk.
+/// only for the duration of a call; data that is needed later is copied. Only `markInitialized`,
+/// `setRepaired`, `digest` and `alterValue` block on the disk.
 /// Thrown errors have an ERAFT_* name as their `code`. An `Output`, `Lookup`, `LeaseCheck` or
 /// `VerifiedBatch` is returned as a number, which ts/storage/outcomes.ts decodes.
 #[napi]
@@ -1023,7 +1023,8 @@ impl Engine {
     /// Runs ReadBatches on one read snapshot. Both buffer[start..end) and `out` hold frames of {
     /// length u32, tag u32, bytes, padding to 8 }. Serves batches in order until `out` is full, and
     /// returns an `Output`. An empty output frame means that the response arrives later
-    /// through `takeResponses`, from the same read snapshot. With `isMemoryOnly`, there is none.
+    /// through `takeResponses`, from the same read snapshot. With `isMemoryOnly`, an empty frame
+    /// has no later response.
     #[napi(catch_unwind)]
     #[allow(clippy::too_many_arguments)] // passing an object would be slower
     pub fn read(
@@ -1049,7 +1050,7 @@ impl Engine {
 
     /// Like `read` with `isMemoryOnly`, for linearizable reads on any thread. With `appliedIndexMin`,
     /// a batch misses unless that entry is applied and none of its keys expires by `dueCutoff`.
-    /// Otherwise it misses unless the group's lease covers it.
+    /// Without `appliedIndexMin`, a batch misses unless the group's lease covers it.
     #[napi(catch_unwind)]
     pub fn read_direct(
         &self,
@@ -1243,7 +1244,7 @@ impl Engine {
         Ok(encode_lookup(lookup))
     }
 
-    /// Like `read` with `isMemoryOnly`, but writes nothing if acknowledged writes are unapplied.
+    /// Like `read` with `isMemoryOnly`, but serves no batch if acknowledged writes are unapplied.
     #[napi(catch_unwind)]
     pub fn read_acknowledged(
         &self,
@@ -1312,7 +1313,7 @@ impl Engine {
         Ok(self.handle.try_with_store(alter)?)
     }
 
-    /// Starts a flush of RocksDB's memtables. The `flushCount` that `Engine.poll` returns counts
+    /// Starts a flush of RocksDB's memtables. The `flushCount` that `Engine.poll` reports counts
     /// completed flushes.
     #[napi(catch_unwind)]
     pub fn flush(&self) -> Result<()> {
@@ -1330,7 +1331,8 @@ impl Engine {
         Ok(self.handle.lease_now()?)
     }
 
-    /// Begins or extends the group's lease. The first two times may be fractional or infinite.
+    /// Begins or extends the group's lease. `expiresAtMs` and `logTimeHorizon` may be fractional or
+    /// infinite.
     #[napi(catch_unwind)]
     pub fn start_lease(
         &self,

@@ -13,8 +13,8 @@ use crate::convert::{Exception, Result, to_u64};
 pub struct EngineOptions {
     /// The data directory, created if missing.
     pub dir: String,
-    /// From 1 to 2^32 - 1. If absent, the id stored in the directory is accepted, which must
-    /// already be initialized.
+    /// From 1 to 2^32 - 1. If absent, the id stored in the directory is used, so the directory
+    /// must have been opened before.
     #[napi(ts_type = "number | undefined")]
     pub node_id: Option<u32>,
     /// The unique id to give a new data directory, as 16 hexadecimal digits. Default: derived from
@@ -40,7 +40,7 @@ pub struct EngineOptions {
     /// Whether to record each start (an incarnation), so that peers can detect that the directory
     /// was replaced by an older copy. Needed if the node has peers or may get some.
     pub track_incarnations: bool,
-    /// Whether to open a directory with a corrupt log, keeping the readable part. See
+    /// Whether to open a directory with a corrupt log or store, so that peers can repair it. See
     /// `EngineGroup.damaged`.
     pub repair: bool,
     /// The maximum size of a WAL file (a segment).
