@@ -13,7 +13,10 @@ import { Ticker } from './ticker.js';
 const IDLE_AFTER_MS = 2_000;
 /** The longest sleep of a leader. Tasks that visit a few shards per tick slow down in proportion. */
 const SLEEP_MS_MAX = 250;
-/** Half of the shortest election timeout that a peer with the same heartbeat interval can have. */
+/**
+ * Half of the shortest election timeout that a peer with the same heartbeat interval can have. options.ts requires five
+ * heartbeat intervals, which are ten ticks.
+ */
 const SLEEP_TICKS_MAX = 5;
 
 export interface Tick {
@@ -73,7 +76,8 @@ export class TickPacer {
     this.#tickMs = heartbeatIntervalMs / TICKS_PER_HEARTBEAT;
     const sleepMs = Math.min(electionTimeoutMs / 4, SLEEP_MS_MAX);
     this.#sleepTicks = Math.min(Math.floor(sleepMs / this.#tickMs), SLEEP_TICKS_MAX);
-    this.#ticker = new Ticker(options.clock, this.#tickMs, 2 * heartbeatIntervalMs, this.#onTick);
+    const pauseThresholdMs = 2 * heartbeatIntervalMs;
+    this.#ticker = new Ticker(options.clock, this.#tickMs, pauseThresholdMs, this.#onTick);
   }
 
   start(): void {
