@@ -25,7 +25,7 @@ type HopsByNode = (Hop | null | undefined)[];
 //          lower by at least two.
 // Assumes: each chain is a shortest one. A longer chain could contain two moves of one shard that are invalid together.
 //          Reusing a chain is safe, because it makes no other chain shorter.
-// Tested:  plan.test.ts, against all layouts of small clusters.
+// Tested:  test/unit/placement/plan.test.ts, against all layouts of small clusters.
 /** Balances the replicas over the healthy nodes with few moves. */
 export function balance({ all: allNodes, healthy }: CandidateNodes, replicas: ReplicaBalance): void {
   const subsets = [healthy];
@@ -58,8 +58,8 @@ function balanceSubset(
 
 /**
  * Moves replicas from nodes above `level` to nodes below it, until no node is below or no move is possible. The first
- * pass takes only from nodes above `level + 1`. The second pass, if a deficit remains, also takes from nodes at `level
- * + 1`.
+ * pass takes only from nodes above `level + 1`. The second pass, if a deficit remains, also takes from nodes that are
+ * at exactly `level + 1`.
  *
  * @returns An empty set if no node remains below `level`. Otherwise the nodes whose surplus cannot be moved, together
  *   with all nodes that a chain from them can reach. The returned nodes are at or above `level`, and all others are at

@@ -4,7 +4,7 @@ import type { TargetPlacement } from './target-placement.js';
 
 /**
  * Sizes are estimates that change with each compaction. So a replica is copied only if the two nodes differ by more
- * than this multiple of its size, plus this fraction of an average node's data.
+ * than `SHARD_MARGIN` times the replica's size, plus `NODE_MARGIN` times an average node's data.
  */
 const SHARD_MARGIN = 1.25;
 const NODE_MARGIN = 0.1;
@@ -21,7 +21,7 @@ export function balanceBytes(targets: readonly TargetPlacement[], nodes: Candida
   for (const target of targets) for (const node of target.nodes) usage.add(node, sizeOf(target));
   const averageBytes = nodes.all.reduce((sum, node) => sum + usage.of(node), 0) / nodes.all.length;
   const largestFirst = [...targets].sort((a, b) => sizeOf(b) - sizeOf(a));
-  // The first pass allows only moves that copy no more data than is already planned. A move that has started is pinned.
+  // The first pass allows only moves that copy no more data than is already planned.
   for (const mayCopy of [false, true]) {
     for (const target of largestFirst) {
       const bytes = sizeOf(target);

@@ -6,6 +6,7 @@ export interface CandidateNode {
   readonly id: number;
   /** The node's position in `CandidateNodes.all`. */
   readonly index: number;
+  /** Whether the node may receive more replicas: `PlanNode.isHealthy`, unless the node lacks room. */
   readonly isHealthy: boolean;
   /** False if the node is unhealthy, has a full disk, or cannot reach some other node. */
   readonly canLead: boolean;

@@ -1,5 +1,5 @@
-// With few distinct copysets, a node exchanges large batches with few peers, and more shards can share a leader
-// (leader-colocation.ts).
+// The planner's step that keeps the number of distinct copysets low. With few copysets, a node exchanges large batches
+// with few peers, and more shards can share a leader (leader-colocation.ts).
 import {
   type CandidateNode,
   type CandidateNodes,

@@ -5,8 +5,8 @@ import type { CandidateNode } from './candidate-nodes.js';
 import type { TargetPlacement } from './target-placement.js';
 
 /**
- * A set moves only between nodes whose leader counts differ by this multiple of its size. Any factor above 1 improves
- * the balance. The margin keeps one additional leader from displacing a large set.
+ * A `ShardSet` moves only between nodes whose leader counts differ by this multiple of its size. Any factor above 1
+ * improves the balance. The margin keeps one additional leader from displacing a large set.
  */
 const GAP_PER_SHARD_MIN = 1.5;
 
@@ -49,7 +49,10 @@ function formShardSets(targets: readonly TargetPlacement[]): ShardSet[] {
     .sort((a, b) => a.targets.length - b.targets.length);
 }
 
-/** Returns the eligible node that already leads most of the set. Each transfer to it confirms that choice. */
+/**
+ * Returns the eligible node that already leads most of the set. Each transfer to that node increases its majority, so
+ * later plans choose it again.
+ */
 function mostCommonLeader({ targets, eligible }: ShardSet): CandidateNode {
   const ledBy = ({ id }: CandidateNode): number => targets.filter(({ shard }) => shard.leader === id).length;
   return eligible.reduce((best, node) => (ledBy(node) > ledBy(best) ? node : best));

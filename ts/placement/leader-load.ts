@@ -21,7 +21,10 @@ const GATHER_AFTER_REPORTS = 150;
 const STALE_AFTER_REPORTS = 4;
 /** A moved leader may move again once its request rate has grown by this factor since the assignment. */
 const REASSIGN_RATE_FACTOR = 1.5;
-/** A shard is *calm* below this fraction of that rate. If it stays calm, its leader is colocated (*gathered*) again. */
+/**
+ * A shard is *calm* below this fraction of its rate at the assignment. If it stays calm, its leader is colocated
+ * (*gathered*) again.
+ */
 const CALM_RATE_FACTOR = 0.5;
 /** The most leaders that one write to the system keys moves. */
 const CHANGES_PER_UPDATE_MAX = 256;
@@ -37,8 +40,8 @@ interface NodeLoad {
 }
 
 /**
- * Returns an assignment for each part of the assigned shards that have split: the same node, and an equal share of the
- * rate. Otherwise a child would return to the relieved node at once, and its parent would appear calm.
+ * Returns new assignments for each assigned shard that has split, and for its children: the same node, and an equal
+ * share of the rate. Otherwise a child would return to the relieved node at once, and its parent would appear calm.
  *
  * @param shards - In key order.
  */
@@ -196,6 +199,7 @@ export class LeaderLoadBalancer {
     return percents?.length === reports && percents.every(condition);
   }
 
+  /** Returns the latest utilization. A node without a recent report counts as fully utilized. */
   #percentOf(node: number): number {
     return this.#loads.get(node)?.percents[0] ?? 100;
   }

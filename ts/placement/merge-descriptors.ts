@@ -6,15 +6,16 @@ import type { ShardDescriptor } from '../proto/control-messages.js';
  *
  * The leader and members come from the descriptor with the higher term or, in the same term, with the higher
  * `confIndex` (the log index of the configuration). The size comes from the one with the higher `index`, at which the
- * size was measured. The smaller end key wins, because splits only shrink a range. The merge is therefore commutative
- * and idempotent, and nodes converge regardless of message order or duplicates.
+ * size was measured. The smaller end key wins, because splits only shrink a range. Except for the size, which is only
+ * an estimate, the merge is therefore commutative and idempotent, and nodes converge regardless of message order or
+ * duplicates.
  */
 export function mergeDescriptors(a: ShardDescriptor, b: ShardDescriptor): ShardDescriptor {
   // Compare terms first. A replica that installed a snapshot has a different index for the same configuration, so
   // configuration indexes are comparable only within one leader's term.
   const { nodes, learners, confIndex, term, leader, hasSteppedDown, verdict } = isNewer(b, a) ? b : a;
-  // After a deletion, compactions shrink a shard without any new entry, so at the same index the smaller size wins. A
-  // difference of up to 1 MiB is ignored, and is the only one that may remain between nodes.
+  // After a deletion, compactions shrink a shard without any new entry, so at the same index the size of `b` wins if it
+  // is clearly smaller.
   const { index, bytes } = b.index > a.index || (b.index === a.index && b.bytes < a.bytes - MiB) ? b : a;
   // Once set, `origin` and `system` never change.
   const origin = a.origin ?? b.origin;

@@ -48,8 +48,8 @@ export class MoveScheduler {
     // After a split, the leader assignments of the new shards are stored only with the next load report.
     const inherited = assignmentsAfterSplits(shards, this.#overrides.leadersByLoad);
     const planShards = shards.map(({ group, nodes: currentNodes, bytes, leader, verdict }) => {
-      // A move copies the leader's data and deletes another replica, which in a disputed shard may be the only right
-      // one.
+      // A move copies the leader's data and deletes another replica, which in a disputed shard may be the only replica
+      // with correct data.
       const defaultPin = verdict?.isDisputed && currentNodes.length >= replicationFactor ? currentNodes : null;
       // The planner must keep a `pinned` shard on those nodes. An active move counts as a pin, so that it is not
       // redirected.

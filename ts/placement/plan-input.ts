@@ -44,6 +44,6 @@ export interface PlanShard {
   readonly preferredLeader?: number | undefined;
   /** The node that should lead to relieve a saturated one (leader-load.ts). `preferredLeader` takes precedence. */
   readonly leaderByLoad?: number | undefined;
-  /** The nodes whose replica has diverged. It must not lead, and is the first to be removed. */
+  /** The nodes whose replica has diverged. A diverged replica must not lead, and is the first to be removed. */
   readonly diverged?: readonly number[] | undefined;
 }

@@ -65,8 +65,9 @@ function balanceCounts(targets: readonly TargetPlacement[], usableNodes: Candida
 }
 
 /**
- * Orders the moves by priority (0 is the most urgent), and then by how few replicas the shard currently has. Among
- * equals, large shards move first, because `balanceBytes` has placed the smaller ones as if they had.
+ * Orders the moves by priority, and then by how few replicas the shard currently has. Among
+ * equals, large shards move first, because `balanceBytes` has placed the smaller shards on the assumption that the
+ * large shards have moved.
  */
 function collectMoves(targets: readonly TargetPlacement[], smallShardBytes: number): Plan['placements'] {
   const sizeOf = ({ shard: { bytes = 0 } }: TargetPlacement): number => (bytes > smallShardBytes ? bytes : 0);

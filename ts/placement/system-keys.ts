@@ -12,7 +12,7 @@ export interface SystemKeys {
 
 /**
  * Formats a number with a fixed width, so that keys which contain it sort numerically. A negative number counts as 0,
- * which lets a caller delete the key that is n numbers back before there are n keys.
+ * so a caller that retains the last n keys can always delete key `latest - n`, even while fewer than n keys exist.
  */
 export function zeroPad(value: number): string {
   return String(Math.max(0, value)).padStart(16, '0');

@@ -57,7 +57,10 @@ export class TargetPlacement {
     return this.#eligibleLeaders;
   }
 
-  /** Returns whether the node has a diverged replica. The plan never keeps that in place of another one. */
+  /**
+   * Returns whether the node has a diverged replica. The plan never keeps a diverged replica in place of another
+   * replica.
+   */
   #isDivergedOn({ id }: CandidateNode): boolean {
     return this.shard.diverged?.includes(id) === true;
   }
@@ -130,8 +133,9 @@ export class TargetPlacement {
   }
 
   /**
-   * Determines `eligibleLeaders`. An operator's choice excludes all other nodes, and so does, failing that, a choice by
-   * load. An unhealthy leader is left alone, because it transfers its leadership itself if it has to.
+   * Determines `eligibleLeaders`. If the operator's preferred leader can lead, it is the only eligible node. Otherwise
+   * the same holds for the leader that was assigned by load. An unhealthy leader is left alone, because it transfers
+   * its leadership itself if it has to.
    */
   findEligibleLeaders(usableNodes: CandidateNodes): void {
     const { diverged = [] } = this.shard;

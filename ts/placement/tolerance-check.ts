@@ -36,6 +36,7 @@ export function assertToleranceKept(before: PlanInput, changes: Partial<PlanInpu
       { text: `shard ${group} ${loss}`, after, down: (withChange.get(group) ?? current).filter((id) => !isUp(id)) },
     ];
   });
+  // A negative tolerance means that the shard would have no quorum.
   const worst = losses.find(({ after }) => after.nodes < 0) ?? losses[0];
   if (worst === undefined) return;
   const others =
@@ -43,7 +44,10 @@ export function assertToleranceKept(before: PlanInput, changes: Partial<PlanInpu
   throw toleranceLossError(`${worst.text}${others}`, worst.after, worst.down);
 }
 
-/** Checks a move of the only shard of `before` to `targets`. It assumes that they are usable, as they will be later. */
+/**
+ * Checks a move of the only shard of `before` to `targets`. All nodes count as usable, because the pin remains and
+ * takes effect once the targets have recovered.
+ */
 export function assertMoveKeepsTolerance(before: PlanInput, targets: readonly number[]): void {
   assertToleranceKept(before, {
     nodes: before.nodes.map((node) => ({ ...node, isHealthy: true, remainsInCluster: true })),
