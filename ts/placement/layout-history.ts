@@ -5,6 +5,8 @@ import { type SystemKeys, zeroPad } from './system-keys.js';
 
 const LAYOUT_PREFIX = 'config/';
 const SHARD_PREFIX = 'shard/';
+/** Keys hold a shard id in a fixed width that fits any 32-bit number, so that they sort numerically. */
+const SHARD_ID_DIGITS = 10;
 /** The number of layouts that are retained. */
 const LAYOUTS_KEPT = 1_000;
 /** The maximum number of changed shards in one write. Further changes go into the next layout. */
@@ -133,5 +135,5 @@ export class LayoutHistory {
 }
 
 function shardVersionKey(shard: number, layoutNumber: number): string {
-  return `${SHARD_PREFIX}${String(shard).padStart(10, '0')}/${zeroPad(layoutNumber)}`;
+  return `${SHARD_PREFIX}${String(shard).padStart(SHARD_ID_DIGITS, '0')}/${zeroPad(layoutNumber)}`;
 }

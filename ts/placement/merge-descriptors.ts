@@ -1,6 +1,9 @@
 import { MiB } from '../base/limits.js';
 import type { ShardDescriptor } from '../proto/control-messages.js';
 
+/** Sizes that were measured at the same index count as equal if they differ by no more than this. */
+const SIZE_NOISE_BYTES = MiB;
+
 /**
  * Merges two descriptors of the same shard, such as a cached one and a received one.
  *
@@ -16,7 +19,7 @@ export function mergeDescriptors(a: ShardDescriptor, b: ShardDescriptor): ShardD
   const { nodes, learners, confIndex, term, leader, hasSteppedDown, verdict } = isNewer(b, a) ? b : a;
   // After a deletion, compactions shrink a shard without any new entry, so at the same index the size of `b` wins if it
   // is clearly smaller.
-  const { index, bytes } = b.index > a.index || (b.index === a.index && b.bytes < a.bytes - MiB) ? b : a;
+  const { index, bytes } = b.index > a.index || (b.index === a.index && b.bytes < a.bytes - SIZE_NOISE_BYTES) ? b : a;
   // Once set, `origin` and `system` never change.
   const origin = a.origin ?? b.origin;
   return {

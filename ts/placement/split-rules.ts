@@ -1,7 +1,7 @@
 // The conditions under which the placement controller rejects a split. A shard's leader requests an automatic split
 // when the shard exceeds a limit on its size or its load.
 import type { ShardDescriptor } from '../proto/control-messages.js';
-import type { AutoSplitRequest } from '../proto/placement.js';
+import { type AutoSplitRequest, DEFAULT_REPLICATION_FACTOR } from '../proto/placement.js';
 import { SPLIT_LIMIT_MAX, type SplitLimits } from '../proto/splitting.js';
 import type { PlacementOverrides } from './overrides.js';
 import type { PlanNode } from './plan-input.js';
@@ -70,8 +70,9 @@ export function checkAutoSplit(
   const { pinnedNodes, preferredLeaders } = context.overrides;
   if (pinnedNodes.get(shard.group) !== undefined || preferredLeaders.get(shard.group) !== undefined)
     return 'the shard has a placement override that a new shard would not inherit. Release the shard, or split it manually';
-  // The first split gives each shard three replicas by default, so with fewer voters it would also use learner nodes.
-  if (context.shards.length === 1 && context.members.voters.length < 3 && context.members.learners.length > 0)
+  // The first split gives each shard the default number of replicas, so with fewer voters it would also use learners.
+  const { voters, learners } = context.members;
+  if (context.shards.length === 1 && voters.length < DEFAULT_REPLICATION_FACTOR && learners.length > 0)
     return 'the new shards would depend on a node that is only a learner. Use three voting nodes, or split the shard manually';
   if (by === 'size') return undefined;
   if (healthyNodeCount <= context.replicationFactor)

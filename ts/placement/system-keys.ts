@@ -10,10 +10,12 @@ export interface SystemKeys {
   incrementCounter(counter: string): Promise<number>;
 }
 
+const SAFE_INTEGER_DIGITS = 16;
+
 /**
  * Formats a number with a fixed width, so that keys which contain it sort numerically. A negative number counts as 0,
  * so a caller that retains the last n keys can always delete key `latest - n`, even while fewer than n keys exist.
  */
 export function zeroPad(value: number): string {
-  return String(Math.max(0, value)).padStart(16, '0');
+  return String(Math.max(0, value)).padStart(SAFE_INTEGER_DIGITS, '0');
 }

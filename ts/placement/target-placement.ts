@@ -8,6 +8,16 @@ import type { PlanShard } from './plan-input.js';
 
 const NO_NODES: readonly CandidateNode[] = [];
 
+/** Moves with a lower number start first. */
+const MovePriority = {
+  /** Replicas are missing, or are on nodes that are leaving the cluster. */
+  Repair: 0,
+  /** Replicas are poorly spread or violate a pin. */
+  Constraint: 1,
+  /** Any other move. */
+  Balance: 2,
+} as const;
+
 /**
  * The planned nodes and eligible leaders of one shard. The placement planner (plan.ts) refines it step by step.
  *
@@ -162,13 +172,11 @@ export class TargetPlacement {
     return this.#nodes.length > 0 && !(nodes.every(isTarget) && this.#nodes.every(({ id }) => nodes.includes(id)));
   }
 
-  /**
-   * The urgency of the move, highest first. 0: replicas are missing, or are on nodes that are leaving the cluster. 1:
-   * replicas are poorly spread or violate a pin. 2: any other move, such as one for balance.
-   */
-  get movePriority(): 0 | 1 | 2 {
-    if (this.currentNodes.length < Math.max(this.replicaCount, new Set(this.shard.nodes).size)) return 0;
+  /** One of `MovePriority`. */
+  get movePriority(): number {
+    if (this.currentNodes.length < Math.max(this.replicaCount, new Set(this.shard.nodes).size)) return MovePriority.Repair;
     const improvesSpread = totalColocationPenalty(this.currentNodes) > totalColocationPenalty(this.#nodes);
-    return improvesSpread || !this.requiredNodes.every((node) => this.currentNodes.includes(node)) ? 1 : 2;
+    const violatesPin = !this.requiredNodes.every((node) => this.currentNodes.includes(node));
+    return improvesSpread || violatesPin ? MovePriority.Constraint : MovePriority.Balance;
   }
 }

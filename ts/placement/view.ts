@@ -9,6 +9,11 @@ import type { PlanNode } from './plan-input.js';
 import { FIRST_SHARD, type ShardMapCache } from './shard-map-cache.js';
 import type { PlanInput } from './tolerance-check.js';
 
+/** A shard is *small* up to this fraction of the size at which it splits. */
+const SMALL_SHARD_FRACTION = 1 / 8;
+/** The size up to which a shard is small if splitting by size is turned off. */
+const SMALL_SHARD_BYTES_DEFAULT = GiB;
+
 /** The facts about the cluster on which placement depends. */
 export interface ClusterFacts {
   readonly shardMap: ShardMapCache;
@@ -46,10 +51,10 @@ export class PlacementView {
     return Math.max(DEFAULT_REPLICATION_FACTOR, confStateOf(metaGroupConf()).voters.length);
   }
 
-  /** While no shard is larger than this, an eighth of the size limit, the planner balances counts instead of bytes. */
+  /** While no shard is larger than this, the planner balances counts instead of bytes. */
   get smallShardBytes(): number {
     const { size } = effectiveSplitLimits(this.#deps.metaGroupConf().splitLimits);
-    return size === null ? GiB : size / 8;
+    return size === null ? SMALL_SHARD_BYTES_DEFAULT : size * SMALL_SHARD_FRACTION;
   }
 
   get currentLayout(): WireConfiguration {
