@@ -20,8 +20,7 @@ export function placeWholeShards(targets: readonly TargetPlacement[], { healthy 
   // The first shards start on all voters of the meta group, so they can shrink to any copyset without copying data.
   const isOnAllNodes = ({ currentNodes }: TargetPlacement): boolean =>
     currentNodes.length === healthy.length && currentNodes.every((node) => node.isHealthy);
-  // `nodes` is the same array as `currentNodes` until the plan changes the shard.
-  const changed = unpinned.filter(({ nodes, currentNodes }) => nodes !== currentNodes);
+  const changed = unpinned.filter((target) => target.hasPlannedChange);
   // Other planned changes, such as repairs, may balance the counts without further copies.
   if (!changed.every((target) => canMoveWhole(target) && isOnAllNodes(target))) return;
   for (const target of changed) setNodes(target, []);

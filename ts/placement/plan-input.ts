@@ -1,5 +1,11 @@
 // The input of the placement planner (plan.ts), which decides which nodes hold and lead each shard.
 
+export interface PlanInput {
+  readonly nodes: readonly PlanNode[];
+  readonly shards: readonly PlanShard[];
+  readonly replicationFactor: number;
+}
+
 export interface PlanNode {
   readonly id: number;
   /**

@@ -60,8 +60,8 @@ export function planPlacement(
 function balanceCounts(targets: readonly TargetPlacement[], usableNodes: CandidateNodes): void {
   placeWholeShards(targets, usableNodes);
   // The first pass allows only moves that copy no more data than is already planned.
-  balance(usableNodes, new ReplicaBalance(targets, usableNodes, /* noExtraCopies */ true));
-  balance(usableNodes, new ReplicaBalance(targets, usableNodes, /* noExtraCopies */ false));
+  balance(usableNodes, new ReplicaBalance(targets, usableNodes, /* mayCopy */ false));
+  balance(usableNodes, new ReplicaBalance(targets, usableNodes, /* mayCopy */ true));
 }
 
 /**

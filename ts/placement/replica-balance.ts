@@ -14,23 +14,20 @@ export class ReplicaBalance {
   readonly #movable = new Map<CandidateNode, MoveCandidates>();
   /** Healthy nodes only. */
   readonly #nodesByZone = new Map<number, CandidateNode[]>();
-  readonly #noExtraCopies: boolean;
+  readonly #mayCopy: boolean;
 
   /**
-   * @param noExtraCopies - Allows only changes that copy no more data than is already planned: redirecting a planned
-   *   new replica, or choosing a different existing replica to move.
+   * @param mayCopy - If false, allows only changes that copy no more data than is already planned: redirecting a
+   *   planned new replica, or choosing a different existing replica to move.
    */
-  constructor(placements: readonly TargetPlacement[], { healthy }: CandidateNodes, noExtraCopies: boolean) {
-    this.#noExtraCopies = noExtraCopies;
+  constructor(placements: readonly TargetPlacement[], { healthy }: CandidateNodes, mayCopy: boolean) {
+    this.#mayCopy = mayCopy;
     for (const node of healthy) {
       const zone = this.#nodesByZone.get(node.zone);
       if (zone === undefined) this.#nodesByZone.set(node.zone, [node]);
       else zone.push(node);
     }
-    // `nodes` is the same array as `currentNodes` until the plan changes the shard.
-    const included = noExtraCopies
-      ? placements.filter((placement) => placement.nodes !== placement.currentNodes)
-      : placements;
+    const included = mayCopy ? placements : placements.filter((placement) => placement.hasPlannedChange);
     // The shards that are added last are moved first. Leader replicas are added in the first pass, because moving one
     // also requires a leadership transfer.
     for (const leaderPass of [true, false]) {
@@ -56,7 +53,7 @@ export class ReplicaBalance {
   }
 
   canMove(placement: TargetPlacement, from: CandidateNode, to: CandidateNode): boolean {
-    return placement.canMove(from, to, /* mayCopy */ !this.#noExtraCopies);
+    return placement.canMove(from, to, this.#mayCopy);
   }
 
   /**
@@ -70,7 +67,7 @@ export class ReplicaBalance {
       for (const placement of this.movableOn(from)) {
         if (unvisited.length === 0) return false;
         const found =
-          this.#noExtraCopies && placement.currentNodes.includes(from)
+          !this.#mayCopy && placement.currentNodes.includes(from)
             ? placement.currentNodes.some((to) => this.canMove(placement, from, to) && visit(placement, to))
             : this.#visitZones(unvisited, placement, from, visit);
         if (found) return true;

@@ -62,6 +62,11 @@ export class TargetPlacement {
     return this.#nodes;
   }
 
+  /** Whether a step of the planner has changed `nodes`. Unlike `needsMove`, it stays true if the change is undone. */
+  get hasPlannedChange(): boolean {
+    return this.#nodes !== this.currentNodes;
+  }
+
   /** The nodes that may become leader: they have a replica now, keep it, and are able to lead. */
   get eligibleLeaders(): readonly CandidateNode[] {
     return this.#eligibleLeaders;
@@ -150,7 +155,7 @@ export class TargetPlacement {
   findEligibleLeaders(usableNodes: CandidateNodes): void {
     const { diverged = [] } = this.shard;
     const kept =
-      this.#nodes === this.currentNodes && diverged.length === 0
+      !this.hasPlannedChange && diverged.length === 0
         ? this.currentNodes
         : this.currentNodes.filter((node) => this.#nodes.includes(node) && !diverged.includes(node.id));
     const canLead = (node: CandidateNode): boolean =>
@@ -167,14 +172,15 @@ export class TargetPlacement {
   /** Whether the planned nodes differ from the current ones. False if the plan found no node for the shard. */
   get needsMove(): boolean {
     const { nodes } = this.shard;
-    if (this.#nodes === this.currentNodes && this.currentNodes.length === nodes.length) return false;
+    if (!this.hasPlannedChange && this.currentNodes.length === nodes.length) return false;
     const isTarget = (id: number): boolean => this.#nodes.some((node) => node.id === id);
     return this.#nodes.length > 0 && !(nodes.every(isTarget) && this.#nodes.every(({ id }) => nodes.includes(id)));
   }
 
   /** One of `MovePriority`. */
   get movePriority(): number {
-    if (this.currentNodes.length < Math.max(this.replicaCount, new Set(this.shard.nodes).size)) return MovePriority.Repair;
+    if (this.currentNodes.length < Math.max(this.replicaCount, new Set(this.shard.nodes).size))
+      return MovePriority.Repair;
     const improvesSpread = totalColocationPenalty(this.currentNodes) > totalColocationPenalty(this.#nodes);
     const violatesPin = !this.requiredNodes.every((node) => this.currentNodes.includes(node));
     return improvesSpread || violatesPin ? MovePriority.Constraint : MovePriority.Balance;

@@ -4,13 +4,7 @@ import { EraftError } from '../base/errors.js';
 import { describeToleranceLoss, faultToleranceOf, toleranceLossError } from '../base/fault-tolerance.js';
 import { formatCount } from '../base/format.js';
 import { planPlacement } from './plan.js';
-import type { PlanNode, PlanShard } from './plan-input.js';
-
-export interface PlanInput {
-  readonly nodes: readonly PlanNode[];
-  readonly shards: readonly PlanShard[];
-  readonly replicationFactor: number;
-}
+import type { PlanInput, PlanNode } from './plan-input.js';
 
 /**
  * Compares the placement for `before` with that for `before` with `changes`. A shard loses fault tolerance if it would

@@ -5,9 +5,8 @@ import { DEFAULT_REPLICATION_FACTOR, type WireConfiguration, type WireShardInfo 
 import { effectiveSplitLimits } from '../proto/splitting.js';
 import type { LayoutHistory } from './layout-history.js';
 import type { PlacementOverrides } from './overrides.js';
-import type { PlanNode } from './plan-input.js';
+import type { PlanInput, PlanNode } from './plan-input.js';
 import { FIRST_SHARD, type ShardMapCache } from './shard-map-cache.js';
-import type { PlanInput } from './tolerance-check.js';
 
 /** A shard is *small* up to this fraction of the size at which it splits. */
 const SMALL_SHARD_FRACTION = 1 / 8;
