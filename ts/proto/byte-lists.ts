@@ -22,9 +22,9 @@ export interface ListSource {
 }
 
 /**
- * Encodes a list of lists, followed by those of `rest`.
+ * Encodes a list of lists, followed by the lists that `rest` writes.
  *
- * @param scratch - Holds the result, if that fits.
+ * @param scratch - A buffer to use instead of allocating, if it is large enough.
  */
 export function encodeLists(lists: readonly List[], rest?: ListSource, scratch?: Buffer): Buffer {
   const bytesMax = listsBytes(lists) + (rest?.listsBytesMax ?? 0);

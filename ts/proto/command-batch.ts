@@ -28,7 +28,7 @@ import { malformed, readI64, TableReader } from './table-reader.js';
 export { COMMAND };
 export type CommandKind = keyof typeof KIND_TABLE;
 
-/** The row of proto/command-kinds.txt for each kind. A client's frame may contain a kind that has none. */
+/** The row of proto/command-kinds.txt for each kind. A client's frame may contain a kind without a row. */
 export const KIND_SPECS: Readonly<Record<number, (typeof KIND_TABLE)[CommandKind]>> = KIND_TABLE;
 
 /** proto/command.fbs describes each flag. */
@@ -276,7 +276,7 @@ export function encodeCommands(group: number, commands: readonly Command[]): Buf
   return frame;
 }
 
-/** Returns a batch of client keys that has the session fields of the valid batch `body`, and other commands. */
+/** Returns a batch with `commands` and the session fields of `body`, which must be a valid batch for client keys. */
 export function replaceCommands(body: Uint8Array, commands: readonly Command[]): Uint8Array {
   const batch = encodeCommands(META_GROUP, commands).subarray(FRAME_HEADER_BYTES);
   const original = CommandBatch.getRootAsCommandBatch(new FlatBuffer(body));

@@ -55,18 +55,21 @@ export interface BackupStatus {
     readonly id: string;
     readonly fromMs: number;
     readonly toMs: number;
-    /** If this cluster wrote the history before a copy continued it: the time of its own last point in it. */
+    /** If a copy continued a history that this cluster began: the time of this cluster's last restore point there. */
     readonly sharedUntilMs?: number;
   }[];
-  /** When another history was last written, or this one began beside it, whichever is later. */
+  /**
+   * When another history was last written, or this cluster's history began beside another history, whichever is later.
+   */
   readonly otherHistorySeenMs?: number | undefined;
   /**
-   * When the current chain was last read back and checked. Older chains are only listed, every hour, so their contents
+   * When the live chain was last read back and checked. Older chains are only listed, every hour, so their contents
    * are checked only by `eraft backup verify`.
    */
   readonly verifiedAtMs?: number | undefined;
   /**
-   * Descriptions of the files that are damaged or missing in older chains, at most ten. `ranges` omit what they lose.
+   * Descriptions of the files that are damaged or missing in older chains, at most ten. `ranges` omits the restore
+   * points that depend on these files.
    */
   readonly damage?: readonly string[];
 }
@@ -79,7 +82,7 @@ export const BACKUP_DEFAULTS = { fullEveryMs: DAY_MS, retentionMs: 7 * DAY_MS } 
 export const BACKUP_PERIOD_MS_MIN = 1_000;
 /** How long a node that stops, or a client that turns backup off, waits for a last restore point. */
 export const LAST_POINT_MS = 5_000;
-/** The limit of the codecs. The node that opens a location applies the stricter one of `BackupOptions.target`. */
+/** The limit of the codecs. The node that opens a location applies the stricter limit of `BackupOptions.target`. */
 export const BACKUP_TARGET_LENGTH_MAX = 1_024;
 
 const isPeriod = (ms: unknown): boolean => Number.isSafeInteger(ms) && (ms as number) >= BACKUP_PERIOD_MS_MIN;
@@ -98,7 +101,7 @@ export function isBackupOptions(value: unknown): value is BackupOptions {
   return hasFields({ target: isBackupTargetText, fullEveryMs: period, retentionMs: period })(value);
 }
 
-/** Returns the setting after a change. The options that it does not name keep their values. */
+/** Returns the setting after a change. Omitted options keep their values. */
 export function changedBackupSetting(current: BackupSetting | undefined, options: BackupOptions): BackupSetting {
   const previous = current ?? BACKUP_DEFAULTS;
   const { target, fullEveryMs = previous.fullEveryMs, retentionMs = previous.retentionMs } = options;

@@ -123,7 +123,7 @@ export interface LeaseGrant extends Omit<LeaseRequest, 'type'> {
   readonly durationMs: number;
   /** The leader's last log index. */
   readonly index: number;
-  /** The leader's log time at the end of the lease. Keys that expire by then are not read under it. */
+  /** The leader's log time at the end of the lease. Keys that expire by then are not read under the lease. */
   readonly logTimeHorizon: number;
 }
 
@@ -161,7 +161,11 @@ export interface CopyRequest {
   readonly group: number;
   /** Identifies the step that is about to delete data. */
   readonly id: number;
-  /** Once for each id, the receiver first reads the group's data for `lastCopy`, and its whole store for `discard`. */
+  /**
+   * What the sender is about to delete, which decides what the receiver verifies first, once for each `id`. For the
+   * `removal` of a replica, it verifies nothing. For a removal that leaves a `lastCopy`, it reads the group's data. For
+   * the `discard` of the sender's store, it reads its own whole store.
+   */
   readonly purpose: 'removal' | 'lastCopy' | 'discard';
 }
 

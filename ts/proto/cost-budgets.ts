@@ -14,7 +14,7 @@ export interface CostBudgets {
 export const DEFAULT_COST_BUDGETS: CostBudgets = { unrestricted: 1024 * MiB, restricted: 64 * MiB };
 /** Enough to write the largest element of a collection. */
 export const COST_BUDGET_MIN = 16 * MiB;
-/** A shard serves no other request while it runs one, and this much takes longer than a client's default timeout. */
+/** A request blocks its shard while it runs, and this much work already exceeds a client's default timeout. */
 export const COST_BUDGET_MAX = 4096 * MiB;
 
 function isCostBudget(bytes: unknown): boolean {
@@ -26,7 +26,7 @@ export const isCostBudgetOverrides = hasFields({
   restricted: isOptional(isCostBudget),
 });
 
-/** Drops other fields, and those that are undefined. */
+/** Returns only `unrestricted` and `restricted`, and omits either if it is not a number. */
 export function pickCostBudgets({
   unrestricted,
   restricted,

@@ -36,7 +36,7 @@ export interface ShardLock extends KeyRange<string> {
   /** The lock's unique id, as a Latin-1 string. */
   readonly name: string;
   readonly group: number;
-  /** The group that executes the transaction. */
+  /** The group that executes the transaction. It is unrelated to the node that coordinates the snapshot. */
   readonly coordinator: number;
 }
 
@@ -51,9 +51,9 @@ export type SnapshotStep =
     }
   /** Takes the RocksDB snapshot of a single shard, without pausing its writes. */
   | { readonly type: 'pinAlone'; readonly id: number; readonly shards: readonly PinnedShard[] }
-  /** Asks for one chunk of a lock's write set, as the pinned state of its coordinator has it. */
+  /** Asks for one chunk of a lock's write set, from the pinned state of the group `lock.coordinator`. */
   | { readonly type: 'fetch'; readonly id: number; readonly lock: ShardLock; readonly chunkIndex: number }
-  /** Adds such a chunk, in base64, to the pinned state of `group`. */
+  /** Adds a fetched chunk, in base64, to the pinned state of `group`. */
   | { readonly type: 'resolve'; readonly id: number; readonly group: number; readonly chunk: string }
   /** Resumes writes, and checks that the `groupCount` groups that the node has pinned are unchanged. */
   | { readonly type: 'validate'; readonly id: number; readonly groupCount: number }

@@ -12,7 +12,7 @@ import { malformed } from './table-reader.js';
 
 export const FRAME_HEADER_BYTES = 16;
 
-/** Frames that do not address keys use this group id too. */
+/** The id of the meta group. Frames that do not address keys use this group id too. */
 export const META_GROUP = 1;
 
 export const PROTOCOL_VERSION_MIN = 2;
@@ -124,7 +124,7 @@ export function readNeighbor(frame: Uint8Array): Neighbor | undefined {
   return frame[1] === ROUTE.neighbor ? u16At(frame, 2) : undefined;
 }
 
-/** Does nothing if the group id does not fit in two bytes. */
+/** Writes the route and neighbor fields of the header. Does nothing if the group id does not fit in two bytes. */
 export function stampNeighbor(frame: Uint8Array, neighbor: Neighbor): void {
   if (neighbor === 'none') frame[1] = ROUTE.lastShard;
   else if (neighbor <= 0xffff) putU32(frame, 0, (frame[0] ?? 0) | (ROUTE.neighbor << 8) | (neighbor << 16));
@@ -149,7 +149,7 @@ export function encodeFrame(
   return frame;
 }
 
-/** Uses Node's buffer pool, because a separate allocation outside the heap is a large part of a small request. */
+/** Copies into Node's buffer pool, because a separate allocation would be much of the cost of a small request. */
 export function copyFrame(frame: Uint8Array): Uint8Array {
   const copy = Buffer.allocUnsafe(frame.length);
   copy.set(frame);

@@ -53,7 +53,7 @@ const VALID_ROLES: readonly number[] = [
   ROLE.learner | ROLE.outgoing,
 ];
 
-/** An operator's request to remove a node. The cluster stores it until the node is removed, or it is cancelled. */
+/** An operator's request to remove a node. The cluster stores it until the removal is complete or cancelled. */
 export interface Decommission {
   /** The node that takes its place, if the operator has named one. */
   readonly replacement?: number | undefined;
@@ -93,7 +93,7 @@ export interface GroupConf {
   readonly nextId?: number | undefined;
   /** The target number of voters. A group with fewer members has fewer voters. */
   readonly voters: number;
-  /** It never decreases. */
+  /** The active feature level, which never decreases. */
   readonly level: FeatureLevel;
   /** True in the first configuration of a group that a split created, which has the members of `origin.from`. */
   readonly isInherited?: true | undefined;

@@ -1,5 +1,6 @@
-// Codecs for the frames between nodes (proto/peer.fbs): the frame prefix, Raft messages and forwarded client frames.
-// The other frames are in peer-hello.ts, snapshot-frames.ts, control-messages.ts and read-round-frames.ts.
+// Codecs for the frames between nodes (proto/peer.fbs): the frame prefix, the reader that splits a byte stream into
+// frames, Raft messages and forwarded client frames. The other frames are in peer-hello.ts, snapshot-frames.ts,
+// control-messages.ts and read-round-frames.ts.
 //
 // A frame has a fixed 24-byte prefix, a head and an optional tail. The head is the message, usually a FlatBuffer. The
 // tail is bulk data: log records, a snapshot chunk or a client frame.

@@ -63,7 +63,10 @@ export interface PeerHello {
   /** The voters of the last configuration in the sender's log. `outgoing` has the old voters if it is joint. */
   readonly voters: readonly number[];
   readonly outgoing: readonly number[];
-  /** True if the sender's log is damaged, but `term` is at least the term of each voter in a quorum of intact ones. */
+  /**
+   * True if the sender's log is damaged, but `term` is at least the term of each voter in a quorum of voters with
+   * intact logs.
+   */
   readonly hasHeardIntactQuorum: boolean;
   /** The last position that the receiver has reported to the sender, if any. */
   readonly knownDurablePosition?: DurablePosition | undefined;

@@ -29,7 +29,8 @@ export const READ_FLAG = { noValues: 1, absenceTokens: 2, pointInTime: 4 } as co
 
 const LENGTHS_OFFSET = 56;
 /**
- * Its own size, the table's size, and the offsets of consistency, flags, min_revision, lengths, data and snapshot_id.
+ * The vtable's own size, the table's size, and the offsets of consistency, flags, min_revision, lengths, data and
+ * snapshot_id.
  */
 const VTABLE = new Uint8Array(Uint16Array.of(16, 32, 28, 29, 4, 20, 24, 12).buffer);
 const TWO_POW_32 = 0x1_0000_0000;
@@ -190,7 +191,12 @@ export function redisLogTimeOffset(readBatch: Uint8Array): number {
   return start;
 }
 
-/** If the fields of a hostile batch overlap, it may be malformed afterwards. @throws ERAFT_BAD_REQUEST */
+/**
+ * Overwrites the log time in a ReadBatch of Redis commands. A hostile client can make that field overlap others, so a
+ * batch that was valid before may be malformed afterwards.
+ *
+ * @throws ERAFT_BAD_REQUEST
+ */
 export function setRedisLogTime(readBatch: Uint8Array, logTime: number): void {
   putU64(readBatch, redisLogTimeOffset(readBatch), Math.floor(logTime));
 }

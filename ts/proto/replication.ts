@@ -1,4 +1,5 @@
-// What a node reports about its ability to replicate, in its pings and in its status.
+// What a node reports about its ability to replicate, in its pings and in its status, and the conclusion from these
+// reports whether a node can be stopped safely.
 import { isListOf, isNonNegativeInteger, isStringUpTo, isTaggedUnion } from './json-validators.js';
 
 export const BEHIND_GROUPS_MAX = 1_024;

@@ -87,7 +87,10 @@ export type OperationOutcome =
   | { readonly type: 'counter'; readonly value: number }
   | { readonly type: 'deleted'; readonly keyCount: number };
 
-/** Its strings have one character per byte. `cost` is the state machine's work, in the unit of its cost budget. */
+/**
+ * The result of a Redis request. Its strings have one character per byte. `cost` is the state machine's work, in the
+ * unit of its cost budget.
+ */
 export type RedisOutcome = { readonly cost: number } & (
   | {
       readonly type: 'redisReplies';
@@ -132,7 +135,7 @@ export type ResultBatch = {
 
 const RESULT_BYTES = 24;
 const OPERATION_RESULT_BYTES = 9;
-/** V8 copies a slice up to this length. A longer one would keep its whole string alive. */
+/** V8 copies a substring up to this length. A longer substring would keep the whole original string alive. */
 const COPIED_SLICE_MAX = 12;
 /** A body with at most this many bytes per command is converted to text as a whole. */
 const SMALL_RESULT_BYTES = 64;

@@ -8,7 +8,10 @@ import { u32At } from './integers.js';
 import { CONSISTENCY } from './read-batch.js';
 import { malformed, TableReader } from './table-reader.js';
 
-/** The lowest `minRevision`. It also excludes a replica that still lacks entries from before its node joined. */
+/**
+ * The lowest nonzero `minRevision`. Unlike zero, it excludes a replica that still lacks entries from before its node
+ * joined.
+ */
 export const MIN_REVISION_CAUGHT_UP = 1;
 
 /**

@@ -33,13 +33,13 @@ export interface SnapshotOffer {
 
 /** The follower's response to an offer, a chunk or Raft's snapshot message. */
 export type SnapshotResponse =
-  /** `nextChunk` is the next one that it needs. */
+  /** `nextChunk` is the index of the next chunk that the follower needs. */
   | { readonly kind: 'progress'; readonly transferId: number; readonly nextChunk: number }
-  /** It has stored and verified the whole snapshot. */
+  /** The follower has stored and verified the whole snapshot. */
   | { readonly kind: 'complete'; readonly transferId: number }
   /** Ends the transfer. */
   | { readonly kind: 'rejected'; readonly transferId: number; readonly code: ErrorCode; readonly reason: string }
-  /** It lacks the snapshot that Raft's snapshot message names. */
+  /** The follower lacks the snapshot that Raft's snapshot message names. */
   | { readonly kind: 'missing' };
 export type SnapshotAck = SnapshotResponse & { readonly group: number };
 /** The index of a kind is its number on the wire. */

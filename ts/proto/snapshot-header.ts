@@ -18,7 +18,9 @@ export interface SnapshotHeader {
   readonly conf: Uint8Array | undefined;
 }
 
-/** `bytes` must be a header that the storage engine has written or verified. The result does not refer to them. */
+/**
+ * `bytes` must be a header that the storage engine has written or verified. The result shares no memory with `bytes`.
+ */
 export function readSnapshotHeader(bytes: Uint8Array): SnapshotHeader {
   const u64At = (offset: number): number => u32At(bytes, offset) + u32At(bytes, offset + 4) * 2 ** 32;
   const confLength = u32At(bytes, OFFSETS.confLength);

@@ -204,7 +204,7 @@ export interface ConsistencyStatus {
   readonly checkedAtMs: number | null;
   /** The time that has passed since `checkedAtMs`, by the clock of the node that collected the status. */
   readonly ageMs: number | null;
-  /** That node's `checkIntervalMs`. Zero if background checks are disabled. */
+  /** The `checkIntervalMs` of the node that collected the status. Zero if background checks are disabled. */
   readonly intervalMs: number;
   /** The shards whose replicas disagree. */
   readonly mismatches: readonly Mismatch[];
@@ -281,7 +281,7 @@ export interface ReplicaFault {
    * - `logRepair`: the meta group's replica does not vote until its log is repaired.
    * - `lost`: the replica's log is damaged. It is stopped until its shard has replaced it.
    * - `refused`: the node does not create the replica, because it may have used the same id before.
-   * - `notCreated`: the node has yet to apply the split that creates the replica, or to be asked for it.
+   * - `notCreated`: the node has yet to apply the split that creates the replica, or to be asked to create the replica.
    * - `retained`: the replica is stopped for good. Its data is kept until another replica confirms an intact copy.
    */
   readonly cause: 'noData' | 'logRepair' | 'lost' | 'refused' | 'notCreated' | 'retained';

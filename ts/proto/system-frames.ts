@@ -73,8 +73,8 @@ export function encodeBackupRecordScan(): Uint8Array {
 }
 
 /**
- * Encodes a frame that replaces the backup record if it still has this revision. The response does not say whether it
- * had, so the caller must read the record again.
+ * Encodes a frame that replaces the backup record if it still has this revision. The response does not say whether the
+ * revision matched, so the caller must read the record again.
  */
 export function encodeBackupRecordWrite(revision: number, value: string): Uint8Array {
   return encodeBatch([createCommand(COMMAND.backupRecord, '', value, { expectedRevision: revision })]);

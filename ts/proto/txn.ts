@@ -153,7 +153,7 @@ export interface PreparedReadSet {
 }
 
 export interface WriteSetChunk {
-  /** As in `PreparedReadSet`. */
+  /** The id of the participant's lock. */
   readonly name: string;
   readonly isLast: boolean;
   readonly isEmpty: boolean;
