@@ -58,7 +58,7 @@ export const META_ROWS = ['users', 'idempotency'] as const;
 export type MetaRow = (typeof META_ROWS)[number];
 
 /** Encodes a frame that reads one of `META_ROWS`. The page is empty if the row has never been written. */
-export function encodeUsersScan(keysOnly: boolean, row: MetaRow = 'users'): Uint8Array {
+export function encodeMetaRowScan(row: MetaRow, keysOnly: boolean): Uint8Array {
   return encodeScan(row, { keysOnly });
 }
 

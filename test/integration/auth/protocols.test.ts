@@ -11,7 +11,7 @@ import { CHANGE, encodeChangeRequest } from '../../../ts/proto/change-frames.js'
 import { decodeError, encodeHello } from '../../../ts/proto/connection-frames.js';
 import { FRAME, frameBody, writeFrameHeader } from '../../../ts/proto/frame.js';
 import { decodeScanPage, encodeScanRequest, SNAPSHOT } from '../../../ts/proto/scan-frames.js';
-import { encodeUsersScan, encodeUsersWrite } from '../../../ts/proto/system-frames.js';
+import { encodeMetaRowScan, encodeUsersWrite } from '../../../ts/proto/system-frames.js';
 import { hashToken } from '../../../ts/proto/users.js';
 import { encodeRedisPart, encodeRedisReadFrame } from '../../../ts/redis/proto/reads.js';
 import {
@@ -286,7 +286,7 @@ authNodeTest(
       encodeScanRequest({ ...scan, snapshot, end: Buffer.from('z') }),
       encodeChangeRequest({ ...watch, kinds: 1 << CHANGE.message }),
       encodeChangeRequest({ ...watch, kinds: 1 << CHANGE.lockAvailable }),
-      encodeUsersScan(false),
+      encodeMetaRowScan('users', false),
       encodeScanRequest({ ...scan, redis: encodeRedisPart(SAMPLE_READS, /* firstItem */ 0) }),
       encodeRedisReadFrame(SAMPLE_READS).fill(FRAME.read, 0, 1),
       encodeUsersWrite(0, '{}'),

@@ -5,7 +5,7 @@ import type { ClusterView } from '../../multiraft/cluster-view.js';
 import { FRAME, FRAME_HEADER_BYTES, META_GROUP } from '../../proto/frame.js';
 import { decodeResultBatch } from '../../proto/result-batch.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
-import { encodeUsersScan, encodeUsersWrite, META_ROWS, type MetaRow } from '../../proto/system-frames.js';
+import { encodeMetaRowScan, encodeUsersWrite, META_ROWS, type MetaRow } from '../../proto/system-frames.js';
 import type { KvStateMachine } from '../../storage/index.js';
 import { copyBody, type InternalClient } from '../internal-client.js';
 import { readFromStorage, type StorageReadDeps } from '../storage-read.js';
@@ -34,7 +34,7 @@ export class UserStore {
   /** Reads the table linearizably, which requires a quorum of the meta group. The scan returns at most one entry. */
   async readLatest(): Promise<VersionedUserTable> {
     return this.#decodeTable(
-      await this.#deps.client.request(encodeUsersScan(/* keysOnly */ false), FRAME.scanPage, copyBody),
+      await this.#deps.client.request(encodeMetaRowScan('users', /* keysOnly */ false), FRAME.scanPage, copyBody),
     );
   }
 
@@ -50,7 +50,9 @@ export class UserStore {
 
   /** Returns the table's revision from a linearizable read. */
   async latestRevision(): Promise<number> {
-    return revisionOf(await this.#deps.client.request(encodeUsersScan(/* keysOnly */ true), FRAME.scanPage, copyBody));
+    return revisionOf(
+      await this.#deps.client.request(encodeMetaRowScan('users', /* keysOnly */ true), FRAME.scanPage, copyBody),
+    );
   }
 
   /**
@@ -63,7 +65,7 @@ export class UserStore {
     // Without a leader, the linearizable read would only time out.
     if (cluster.metaReplica.leader === 0) return true;
     const readLatest = (row: MetaRow) =>
-      client.request(encodeUsersScan(/* keysOnly */ true, row), FRAME.scanPage, hasRow);
+      client.request(encodeMetaRowScan(row, /* keysOnly */ true), FRAME.scanPage, hasRow);
     return (await Promise.all(META_ROWS.map(readLatest))).includes(true);
   }
 
@@ -78,10 +80,10 @@ export class UserStore {
    * Reads the table, or else `row`, from the local state machine, without its value if `keysOnly` is set. Bypasses the
    * client read queues, so that a user cannot delay its own revocation by filling them.
    */
-  #scanLocal(keysOnly: boolean, row?: MetaRow): Promise<Uint8Array> {
+  #scanLocal(keysOnly: boolean, row: MetaRow = 'users'): Promise<Uint8Array> {
     const { cluster, stateMachine } = this.#deps;
     if (cluster.metaReplica.isQuarantined) return Promise.reject(cluster.metaReplica.damage.quarantineError());
-    const body = encodeUsersScan(keysOnly, row).slice(FRAME_HEADER_BYTES);
+    const body = encodeMetaRowScan(row, keysOnly).slice(FRAME_HEADER_BYTES);
     return readFromStorage(this.#deps, 'the user table', (tag) =>
       stateMachine.scan(META_GROUP, tag, body, 0, body.length),
     );

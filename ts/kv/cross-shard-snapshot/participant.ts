@@ -9,7 +9,7 @@ import type { LocalReplicas, ReplicaHandle } from '../../multiraft/replica-handl
 import type { PinnedShard, ShardLock, SnapshotStep, StepReply } from '../../proto/cross-shard-snapshot.js';
 import { FRAME, writeFrameHeader } from '../../proto/frame.js';
 import { CONSISTENCY, ReadKeyBuffer } from '../../proto/read-batch.js';
-import { encodeUsersScan } from '../../proto/system-frames.js';
+import { encodeMetaRowScan } from '../../proto/system-frames.js';
 import { clientKeysOf, type TransactionLockInfo } from '../../storage/index.js';
 import { isLogUnwritable, logTimeFrame } from '../expiry.js';
 import type { InternalClient } from '../internal-client.js';
@@ -309,7 +309,7 @@ export class SnapshotParticipant {
     // A group that holds only cluster metadata rejects reads of client keys, so its user table is read instead.
     const [frame, kind, responseKind] =
       this.#rangeOf(groupId) === undefined
-        ? [encodeUsersScan(/* keysOnly */ true), FRAME.scan, FRAME.scanPage]
+        ? [encodeMetaRowScan('users', /* keysOnly */ true), FRAME.scan, FRAME.scanPage]
         : [new Uint8Array(EMPTY_READ_FRAME), FRAME.read, FRAME.readReply];
     writeFrameHeader(frame, /* offset */ 0, kind, groupId, /* requestId */ 0, BARRIER_TIMEOUT_MS);
     await this.#requestDespiteOverload(frame, responseKind);
