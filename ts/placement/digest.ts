@@ -1,8 +1,6 @@
 import { createHash } from 'node:crypto';
-import type { ShardDescriptor } from '../proto/control-messages.js';
+import { DIGEST_BUCKETS, type ShardDescriptor } from '../proto/control-messages.js';
 
-/** On a mismatch, anti-entropy resends every descriptor in the bucket, which is about 1/256 of all shards. */
-const BUCKETS = 256;
 const HASH_BYTES = 6;
 const MODULUS = 2 ** (8 * HASH_BYTES);
 
@@ -13,12 +11,12 @@ const MODULUS = 2 ** (8 * HASH_BYTES);
 export class DescriptorDigest {
   /** The sum over all shards. */
   total = 0;
-  /** The sum over the shards in each bucket. */
-  readonly buckets: number[] = new Array<number>(BUCKETS).fill(0);
+  /** The sum over the shards in each bucket. On a mismatch, anti-entropy resends every descriptor in the bucket. */
+  readonly buckets: number[] = new Array<number>(DIGEST_BUCKETS).fill(0);
   readonly #hashes = new Map<number, number>();
 
   static bucketOf(group: number): number {
-    return group % BUCKETS;
+    return group % DIGEST_BUCKETS;
   }
 
   /**

@@ -112,7 +112,6 @@ const HEADER_WORDS = COMMAND_HEADER_BYTES / 4;
 /** The size of an empty batch, without the frame header. */
 export const EMPTY_BATCH_BYTES = HEADERS_OFFSET + 4;
 
-const TWO_POW_32 = 0x1_0000_0000;
 const NO_BYTES = new Uint8Array(0);
 
 /** Accumulates encoded commands until they are copied into one or more frames. */
@@ -146,12 +145,12 @@ export class CommandBuffer {
     const valueBytes = this.#data.append(value);
     const offset = this.#headerWords.length;
     const words = this.#headerWords.reserve(HEADER_WORDS);
-    const high = operand === undefined ? 0 : Math.floor(operand / TWO_POW_32);
+    const high = operand === undefined ? 0 : Math.floor(operand / 2 ** 32);
     words[offset] = kind | (parts << 16);
     words[offset + 1] = keyBytes;
     words[offset + 2] = valueBytes;
     words[offset + 3] = kind === COMMAND.deleteRange && operand !== undefined ? flags | LIMITED : flags;
-    words[offset + 4] = (operand ?? 0) - high * TWO_POW_32;
+    words[offset + 4] = (operand ?? 0) - high * 2 ** 32;
     words[offset + 5] = high;
     this.#headerWords.length = offset + HEADER_WORDS;
   }
@@ -236,7 +235,7 @@ export interface SessionCredentials {
 export function generateSessionSecret(random?: Random): Uint8Array {
   const secret = random === undefined ? randomBytes(8) : Buffer.alloc(8);
   if (random !== undefined)
-    for (const offset of [0, 4]) secret.writeUInt32LE(Math.floor(random() * TWO_POW_32), offset);
+    for (const offset of [0, 4]) secret.writeUInt32LE(Math.floor(random() * 2 ** 32), offset);
   secret[0] = (secret[0] ?? 0) | 1; // an all-zero secret means "no session"
   return secret;
 }

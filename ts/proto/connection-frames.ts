@@ -29,6 +29,7 @@ import {
 } from './generated/client/slots.js';
 import { StatusReply as WireStatusReply } from './generated/client/status-reply.js';
 import { Welcome as WireWelcome } from './generated/client/welcome.js';
+import { UTF8_BYTES_PER_UNIT_MAX } from './limits.js';
 import { optionalOffset, optionalString } from './optional-fields.js';
 import { TableReader } from './table-reader.js';
 
@@ -251,9 +252,10 @@ function codeForOutcome(knownCode: ErrorCode | undefined, outcome: Outcome | und
   return outcome === 'unknown' && ERRORS[knownCode].outcome === 'not-applied' ? 'ERAFT_OUTCOME_UNKNOWN' : knownCode;
 }
 
-/** Truncates a message to the size that the decoder accepts, assuming the worst case of 3 UTF-8 bytes per code unit. */
+/** Truncates a message to the size that the decoder accepts. */
 function truncateMessage(message: string): string {
-  return message.length * 3 <= MESSAGE_BYTES_MAX ? message : `${message.slice(0, MESSAGE_BYTES_MAX / 3 - 1)}…`;
+  const lengthMax = Math.floor(MESSAGE_BYTES_MAX / UTF8_BYTES_PER_UNIT_MAX);
+  return message.length <= lengthMax ? message : `${message.slice(0, lengthMax - 1)}…`;
 }
 
 function readFeatures(table: TableReader, slot: number): Features {

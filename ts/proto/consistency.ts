@@ -4,6 +4,7 @@
 import { FRAME } from './frame.js';
 import { decodeJson, encodeJson } from './json-frames.js';
 import { hasFields, isBoolean, isListOf, isNonNegativeInteger, isOptional, isString } from './json-validators.js';
+import { MEMBERS_MAX } from './limits.js';
 import { malformed } from './table-reader.js';
 
 /** What the checks of a shard have established so far. It is part of the group's configuration. */
@@ -71,7 +72,6 @@ export interface ConsistencyReply {
 }
 
 const JSON_BYTES_MAX = 256 * 1024;
-const MEMBERS_MAX = 128;
 
 export const isVerdict = hasFields({
   checkedAtMs: isOptional(isNonNegativeInteger),

@@ -1,7 +1,7 @@
 // Codec for control messages. They are infrequent, so they are encoded as JSON. Any message may be lost, and its sender
 // repeats it if necessary.
 
-import { UINT32_MAX } from '../base/limits.js';
+import { LIMITS, UINT32_MAX } from '../base/limits.js';
 import { isVerdict, type Verdict } from './consistency.js';
 import { readJson } from './json-frames.js';
 import {
@@ -14,6 +14,7 @@ import {
   isTaggedUnion,
   type Validator,
 } from './json-validators.js';
+import { MEMBERS_MAX } from './limits.js';
 import { encodePeerFrame, PEER_FRAME } from './peer-frames.js';
 import type { DurablePosition } from './peer-hello.js';
 import { isReplicationFault, type ReplicationFault } from './replication.js';
@@ -315,9 +316,8 @@ export type ControlMessage =
 const MESSAGES_PER_FRAME_MAX = 4_096;
 const FRAME_TARGET_BYTES = 1024 * 1024;
 const CONF_LENGTH_MAX = 96 * 1024;
-const KEY_LENGTH_MAX = 4_096;
-const NODES_MAX = 128;
-const SUMS_MAX = 256;
+/** The number of buckets into which a `digest` message divides the shard descriptors. */
+export const DIGEST_BUCKETS = 256;
 
 /** Encodes messages into as many frames as needed. An empty list produces one empty frame. */
 export function encodeControlMessages(messages: readonly ControlMessage[]): readonly Uint8Array[] {
@@ -351,9 +351,9 @@ export function decodeControlMessages(json: Uint8Array): readonly ControlMessage
 
 const isPositive: Validator = (value) => isNonNegativeInteger(value) && value !== 0;
 const isPositiveU32: Validator = (value) => isPositive(value) && (value as number) <= UINT32_MAX;
-const isKey: Validator = (value) => isStringUpTo(KEY_LENGTH_MAX)(value) && !/[^\0-\xff]/.test(value as string);
-const isNodeList = isListOf(isPositiveU32, NODES_MAX);
-const isSumList = isListOf(isNonNegativeInteger, SUMS_MAX);
+const isKey: Validator = (value) => isStringUpTo(LIMITS.keyBytesMax)(value) && !/[^\0-\xff]/.test(value as string);
+const isNodeList = isListOf(isPositiveU32, MEMBERS_MAX);
+const isSumList = isListOf(isNonNegativeInteger, DIGEST_BUCKETS);
 const CLOCK_REQUEST_FIELDS = { sentAtMonotonicMs: isNonNegativeInteger, sentAtUnixMs: isNonNegativeInteger };
 const LEASE_HOLDER_FIELDS = { replica: isPositive, holderId: isNonNegativeInteger };
 const LEASE_REQUEST_FIELDS = { ...LEASE_HOLDER_FIELDS, term: isPositive, sentAt: isNonNegativeInteger };
@@ -407,7 +407,12 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
     nodes: isNodeList,
     learners: isNodeList,
   },
-  discardSources: { id: isPositive, term: isPositive, index: isPositive, members: isListOf(isPositive, 2 * NODES_MAX) },
+  discardSources: {
+    id: isPositive,
+    term: isPositive,
+    index: isPositive,
+    members: isListOf(isPositive, 2 * MEMBERS_MAX),
+  },
   termStart: { term: isPositive, index: isPositive },
   replicaMissing: {},
   replicaCreated: {},
@@ -429,7 +434,7 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
     sentAt: isNonNegativeInteger,
     roomBytes: isNonNegativeInteger,
     reserve: isOptional(hasFields({ bytes: isNonNegativeInteger, leftBytes: isNonNegativeInteger })),
-    links: isListOf(hasFields({ node: isPositiveU32, roundTripMs: isOptional(isNonNegativeInteger) }), NODES_MAX),
+    links: isListOf(hasFields({ node: isPositiveU32, roundTripMs: isOptional(isNonNegativeInteger) }), MEMBERS_MAX),
     syncMs: isOptional(isNonNegativeInteger),
     backlogPercent: isOptional(isNonNegativeInteger),
     replicationFault: isOptional(isReplicationFault),

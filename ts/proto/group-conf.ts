@@ -28,6 +28,7 @@ import {
 } from './generated/conf/slots.js';
 import { SplitLimit as SplitLimitTable } from './generated/conf/split-limit.js';
 import { Verdict as VerdictTable } from './generated/conf/verdict.js';
+import { MEMBERS_MAX, UTF8_BYTES_PER_UNIT_MAX } from './limits.js';
 import { optionalOffset, optionalString, optionalU64 } from './optional-fields.js';
 import { isReadLeaseSetting } from './read-lease-setting.js';
 import {
@@ -122,8 +123,6 @@ export interface GroupConf {
   readonly backup?: BackupSetting | undefined;
 }
 
-/** Chosen so that all members and their addresses fit in a snapshot header (`CONF_BYTES_MAX`). */
-export const MEMBERS_MAX = 128;
 const ADDRESS_BYTES_MAX = 256;
 export const VOTERS_MAX = 31;
 const VOTERS_DEFAULT = 3;
@@ -316,7 +315,7 @@ function readDecommission(table: TableReader): Decommission {
 function readRebuild(table: TableReader): StoredRebuild {
   return {
     from: table.optional('u32', REBUILD.from),
-    archive: table.optionalString(REBUILD.archive, 3 * TASK_TEXT_LENGTH_MAX),
+    archive: table.optionalString(REBUILD.archive, UTF8_BYTES_PER_UNIT_MAX * TASK_TEXT_LENGTH_MAX),
   };
 }
 
@@ -360,8 +359,7 @@ function readVerdict(table: TableReader, members: GroupConf['members']): Verdict
 }
 
 function readBackup(table: TableReader): BackupSetting {
-  // A UTF-16 code unit takes at most three bytes.
-  const target = table.string(BACKUP.target, 3 * BACKUP_TARGET_LENGTH_MAX);
+  const target = table.string(BACKUP.target, UTF8_BYTES_PER_UNIT_MAX * BACKUP_TARGET_LENGTH_MAX);
   const backup = { target, fullEveryMs: table.u64(BACKUP.fullEveryMs), retentionMs: table.u64(BACKUP.retentionMs) };
   if (!isBackupSetting(backup)) throw malformed('invalid backup setting');
   return backup;

@@ -25,6 +25,7 @@ import { crc32OfRange } from './crc32.js';
 import { FORWARD, RAFT_FRAME } from './generated/peer/slots.js';
 import { putU32, u16At, u32At } from './integers.js';
 import { malformed, readU64, TableReader, writeI64 } from './table-reader.js';
+import { UTF8_BYTES_PER_UNIT_MAX } from './limits.js';
 
 export const PEER_PREFIX_BYTES = 24;
 /**
@@ -472,7 +473,7 @@ export interface ForwardHead {
   readonly user?: string | undefined;
 }
 
-/** A longer user name is cut to this many UTF-16 code units, each of which takes at most 3 bytes. */
+/** A longer user name is cut to this many UTF-16 code units. */
 const FORWARDED_USER_LENGTH_MAX = 128;
 
 /**
@@ -515,7 +516,7 @@ export function encodeForward(
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeForward(head: Uint8Array): ForwardHead {
   const table = new TableReader(head);
-  const user = table.string(FORWARD.user, 3 * FORWARDED_USER_LENGTH_MAX);
+  const user = table.string(FORWARD.user, UTF8_BYTES_PER_UNIT_MAX * FORWARDED_USER_LENGTH_MAX);
   const routing = {
     requestId: table.u64(FORWARD.request),
     deadlineMs: table.optional('u32', FORWARD.deadlineMs),

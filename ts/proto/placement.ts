@@ -3,6 +3,7 @@
 
 import { LIMITS, UINT32_MAX } from '../base/limits.js';
 import { FRAME, META_GROUP } from './frame.js';
+import { VOTERS_MAX } from './group-conf.js';
 import { decodeJson, encodeJson } from './json-frames.js';
 import {
   hasFields,
@@ -89,10 +90,10 @@ export interface WireConfiguration {
 }
 
 const JSON_BYTES_MAX = 32 * 1024 * 1024;
-const BASE64_KEY_PATTERN = /^[A-Za-z0-9+/]{0,5464}={0,2}$/;
+const BASE64_KEY_LENGTH_MAX = 4 * Math.ceil(LIMITS.keyBytesMax / 3);
+const BASE64_KEY_PATTERN = new RegExp(`^[A-Za-z0-9+/]{0,${BASE64_KEY_LENGTH_MAX}}={0,2}$`);
 const isKey = (key: unknown): key is string =>
   typeof key === 'string' && BASE64_KEY_PATTERN.test(key) && Buffer.from(key, 'base64').length <= LIMITS.keyBytesMax;
-const NODES_MAX = 31;
 
 const isNodeList = isListOf(isNonNegativeInteger);
 const isShard = hasFields({
@@ -143,8 +144,8 @@ export function decodePlacementRequest(body: Uint8Array): PlacementRequest {
         ...(key !== undefined && { key }),
       };
     case 'move':
-      if (!Array.isArray(nodes) || nodes.length === 0 || nodes.length > NODES_MAX)
-        throw malformed(`nodes must be a list of 1 to ${NODES_MAX} node ids`);
+      if (!Array.isArray(nodes) || nodes.length === 0 || nodes.length > VOTERS_MAX)
+        throw malformed(`nodes must be a list of 1 to ${VOTERS_MAX} node ids`);
       return {
         type,
         shard: requirePositiveInteger(shard, UINT32_MAX, 'shard'),
@@ -160,7 +161,7 @@ export function decodePlacementRequest(body: Uint8Array): PlacementRequest {
     case 'release':
       return { type, shard: requirePositiveInteger(shard, UINT32_MAX, 'shard'), ...readForce(fields) };
     case 'replicas':
-      return { type, count: requirePositiveInteger(count, NODES_MAX, 'count'), ...readForce(fields) };
+      return { type, count: requirePositiveInteger(count, VOTERS_MAX, 'count'), ...readForce(fields) };
     default:
       throw malformed('unknown placement request type');
   }

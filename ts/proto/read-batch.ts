@@ -33,7 +33,6 @@ const LENGTHS_OFFSET = 56;
  * snapshot_id.
  */
 const VTABLE = new Uint8Array(Uint16Array.of(16, 32, 28, 29, 4, 20, 24, 12).buffer);
-const TWO_POW_32 = 0x1_0000_0000;
 
 /** Accumulates the keys of point reads until they are encoded as a frame. */
 export class ReadKeyBuffer {
@@ -90,8 +89,8 @@ export class ReadKeyBuffer {
     putU32(target, bodyOffset, 20);
     target.set(VTABLE, bodyOffset + 4);
     putU32(target, bodyOffset + 20, 16);
-    putU32(target, bodyOffset + 24, minRevision % TWO_POW_32);
-    putU32(target, bodyOffset + 28, Math.floor(minRevision / TWO_POW_32));
+    putU32(target, bodyOffset + 24, minRevision % 2 ** 32);
+    putU32(target, bodyOffset + 28, Math.floor(minRevision / 2 ** 32));
     putU32(target, bodyOffset + 40, LENGTHS_OFFSET - 4 - 40);
     putU32(target, bodyOffset + 44, dataOffset - 44);
     target[bodyOffset + 48] = consistency;

@@ -1,5 +1,5 @@
 // Types and validators for automatic shard splits: the limits that trigger them, and how they are reported.
-import { UINT32_MAX } from '../base/limits.js';
+import { GiB, MiB, UINT32_MAX } from '../base/limits.js';
 import { hasFields, isNonNegativeInteger, type Validator } from './json-validators.js';
 
 /** The limits above which a shard splits automatically. */
@@ -13,12 +13,13 @@ export interface SplitLimits {
   readonly load: number | null;
 }
 
-const DEFAULT_SPLIT_LIMITS: SplitLimits = { size: 8 * 2 ** 30, load: 50_000 };
+const DEFAULT_SPLIT_LIMITS: SplitLimits = { size: 8 * GiB, load: 50_000 };
 /**
  * The lowest limits that a user may set. Shards are never merged, so a value with a forgotten unit must not create
  * thousands of them. Tests use lower limits.
  */
-export const SPLIT_LIMITS_MIN = { size: 2 ** 20, load: 100 } as const;
+export const SPLIT_LIMITS_MIN = { size: MiB, load: 100 } as const;
+/** The highest value of either limit. It is far beyond any real shard, and well within the safe integers. */
 export const SPLIT_LIMIT_MAX = 2 ** 50;
 
 /** A split limit that a shard has exceeded. */

@@ -8,7 +8,6 @@ import type { OwnedBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { i32At, putU64, u16At, u32At } from './integers.js';
 
-const TWO_POW_32 = 0x1_0000_0000;
 const STRICT_UTF8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
 /** Returns the error for a frame that violates docs/internals/protocol.md. */
@@ -129,7 +128,7 @@ export class TableReader {
   /** Reads a 64-bit id as 16 hex digits. */
   hex(slot: number): string {
     const [low, high] = this.u64Halves(slot);
-    return (BigInt(high) * BigInt(TWO_POW_32) + BigInt(low)).toString(16).padStart(16, '0');
+    return (BigInt(high) * BigInt(2 ** 32) + BigInt(low)).toString(16).padStart(16, '0');
   }
 
   /** Locates a vector whose elements have `size` bytes each, and checks that it lies within the buffer. */
@@ -165,22 +164,22 @@ export class TableReader {
 
 /** @throws ERAFT_BAD_REQUEST if the value is 2^53 or more, which no eraft counter reaches. */
 export function readU64(bytes: Uint8Array, position: number): number {
-  const value = u32At(bytes, position) + u32At(bytes, position + 4) * TWO_POW_32;
+  const value = u32At(bytes, position) + u32At(bytes, position + 4) * 2 ** 32;
   if (value > Number.MAX_SAFE_INTEGER) throw malformed('an integer exceeds the safe range of 2^53 - 1');
   return value;
 }
 
 /** @throws ERAFT_BAD_REQUEST if the value is not a safe integer. */
 export function readI64(bytes: Uint8Array, position: number): number {
-  const value = u32At(bytes, position) + i32At(bytes, position + 4) * TWO_POW_32;
+  const value = u32At(bytes, position) + i32At(bytes, position + 4) * 2 ** 32;
   if (!Number.isSafeInteger(value)) throw malformed('an integer exceeds the safe range of 2^53 - 1');
   return value;
 }
 
 /** Writes a safe integer, which may be negative, as 64-bit two's complement. */
 export function writeI64(view: DataView, position: number, value: number): void {
-  const high = Math.floor(value / TWO_POW_32);
-  view.setUint32(position, value - high * TWO_POW_32, true);
+  const high = Math.floor(value / 2 ** 32);
+  view.setUint32(position, value - high * 2 ** 32, true);
   view.setInt32(position + 4, high, true);
 }
 

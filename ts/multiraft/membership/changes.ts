@@ -14,15 +14,8 @@ import { chooseNewVoters, type MemberStep } from '../../placement/voters.js';
 import { NO_VERDICT, type Verdict } from '../../proto/consistency.js';
 import { changedBackupSetting } from '../../proto/continuous-backup.js';
 import { type CostBudgets, DEFAULT_COST_BUDGETS, pickCostBudgets } from '../../proto/cost-budgets.js';
-import {
-  type GroupConf,
-  isDecommissioning,
-  isDiverged,
-  isRemoved,
-  MEMBERS_MAX,
-  type Member,
-  ROLE,
-} from '../../proto/group-conf.js';
+import { type GroupConf, isDecommissioning, isDiverged, isRemoved, type Member, ROLE } from '../../proto/group-conf.js';
+import { MEMBERS_MAX } from '../../proto/limits.js';
 import type { MembershipChange } from '../../proto/members.js';
 import type { Forceable } from '../../proto/placement.js';
 import { makeReplicaId, nodeOf, ordinalOf } from '../../proto/replica-ids.js';
