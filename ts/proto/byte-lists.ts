@@ -4,13 +4,14 @@ import { putU32, u32At } from './integers.js';
 
 type List = readonly Uint8Array[];
 
+const LENGTH_BYTES = 4;
 /** Up to this length, a loop copies faster than `TypedArray.set`. */
 const SHORT_ITEM_BYTES_MAX = 8;
 
 /** Returns the encoded size of `lists`. */
 export function listsBytes(lists: readonly List[]): number {
-  let bytes = 4 * lists.length;
-  for (const list of lists) for (const item of list) bytes += 4 + item.length;
+  let bytes = LENGTH_BYTES * lists.length;
+  for (const list of lists) for (const item of list) bytes += LENGTH_BYTES + item.length;
   return bytes;
 }
 
@@ -32,16 +33,16 @@ export function encodeLists(lists: readonly List[], rest?: ListSource, scratch?:
   let offset = 0;
   for (const list of lists) {
     const start = offset;
-    offset += 4;
+    offset += LENGTH_BYTES;
     for (const item of list) {
       const { length } = item;
       putU32(out, offset, length);
-      offset += 4;
+      offset += LENGTH_BYTES;
       if (length > SHORT_ITEM_BYTES_MAX) out.set(item, offset);
       else for (let i = 0; i < length; i++) out[offset + i] = item[i] ?? 0;
       offset += length;
     }
-    putU32(out, start, offset - start - 4);
+    putU32(out, start, offset - start - LENGTH_BYTES);
   }
   const end = rest?.writeLists(out, offset) ?? offset;
   return end === out.length ? out : out.subarray(0, end);
@@ -49,6 +50,6 @@ export function encodeLists(lists: readonly List[], rest?: ListSource, scratch?:
 
 /** Yields the items of an encoded list. The last one is truncated if the list is malformed. */
 export function* listItems(list: Uint8Array): Generator<Uint8Array, void> {
-  for (let offset = 0; offset + 4 <= list.length; offset += 4 + u32At(list, offset))
-    yield list.subarray(offset + 4, offset + 4 + u32At(list, offset));
+  for (let offset = 0; offset + LENGTH_BYTES <= list.length; offset += LENGTH_BYTES + u32At(list, offset))
+    yield list.subarray(offset + LENGTH_BYTES, offset + LENGTH_BYTES + u32At(list, offset));
 }

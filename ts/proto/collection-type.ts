@@ -3,11 +3,15 @@
 /** The type of a Redis collection, as the `TYPE` command names it. `zset` is a sorted set. */
 export type CollectionType = 'hash' | 'list' | 'set' | 'zset' | 'stream';
 
+/** In the order of their type numbers, which start at 1. */
 export const COLLECTION_TYPES: readonly CollectionType[] = ['hash', 'list', 'set', 'zset', 'stream'];
 
-/** Decodes the lowest three bits. Returns undefined for a string. */
+const TYPE_MASK = 0b111;
+
+/** Decodes the type number in the lowest bits. Zero means a string, for which the result is undefined. */
 export function collectionTypeOf(bits: number): CollectionType | undefined {
-  return (bits & 7) === 0 ? undefined : COLLECTION_TYPES[(bits & 7) - 1];
+  const typeNumber = bits & TYPE_MASK;
+  return typeNumber === 0 ? undefined : COLLECTION_TYPES[typeNumber - 1];
 }
 
 export function isCollectionType(name: unknown): name is CollectionType {

@@ -100,15 +100,23 @@ function decodeOperand(kind: number, flags: number, operand: number): object {
   return isPresent ? { [spec.operand]: operand } : NO_OPERANDS;
 }
 
+/** `| kind u8 | zero u8 | parts u16 | key length u32 | value length u32 | flags u32 | operand i64 |` */
 export const COMMAND_HEADER_BYTES = 24;
+const HEADER_WORDS = COMMAND_HEADER_BYTES / 4;
+/** The offset of the flags within a command header. */
+const FLAGS_OFFSET = 12;
 
 /** The smallest valid key: a single zero byte. */
 export const SMALLEST_KEY: Uint8Array = new Uint8Array(1);
 
-const HEADERS_OFFSET = 72;
+// Offsets within the body, as in the diagram at the top of this file.
+const SESSION_OFFSET = 24;
+const SEQUENCE_OFFSET = 32;
+const ACKNOWLEDGED_OFFSET = 40;
 const SECRET_OFFSET = 48;
-const FLAGS_OFFSET = 12;
-const HEADER_WORDS = COMMAND_HEADER_BYTES / 4;
+const HEADERS_POINTER_OFFSET = 56;
+const DATA_POINTER_OFFSET = 60;
+const HEADERS_OFFSET = 72;
 /** The size of an empty batch, without the frame header. */
 export const EMPTY_BATCH_BYTES = HEADERS_OFFSET + 4;
 
@@ -193,7 +201,7 @@ export function allocateWriteFrame(headerCount: number, dataBytes: number): Buff
   );
   const dataOffset = HEADERS_OFFSET + headerCount * COMMAND_HEADER_BYTES;
   frame.set(WRITE_FRAME_PREFIX);
-  putU32(frame, FRAME_HEADER_BYTES + 60, dataOffset - 60);
+  putU32(frame, FRAME_HEADER_BYTES + DATA_POINTER_OFFSET, dataOffset - DATA_POINTER_OFFSET);
   putU32(frame, FRAME_HEADER_BYTES + HEADERS_OFFSET - 4, headerCount);
   putU32(frame, FRAME_HEADER_BYTES + dataOffset, dataBytes);
   return frame;
@@ -205,11 +213,11 @@ const WRITE_FRAME_PREFIX = encodeWriteFramePrefix();
 function encodeWriteFramePrefix(): Uint8Array {
   const prefix = Buffer.alloc(FRAME_HEADER_BYTES + HEADERS_OFFSET);
   const body = prefix.subarray(FRAME_HEADER_BYTES);
-  body.writeUInt32LE(20, 0);
+  body.writeUInt32LE(20, 0); // the root offset
   // The vtable size, the table size, then the offsets of session, sequence, acknowledged, secret, headers and data.
   for (const [i, word] of [16, 44, 4, 12, 20, 28, 36, 40].entries()) body.writeUInt16LE(word, 4 + 2 * i);
-  body.writeInt32LE(16, 20);
-  body.writeUInt32LE(HEADERS_OFFSET - 4 - 56, 56);
+  body.writeInt32LE(16, 20); // from the table back to the vtable
+  body.writeUInt32LE(HEADERS_OFFSET - 4 - HEADERS_POINTER_OFFSET, HEADERS_POINTER_OFFSET);
   return prefix;
 }
 
@@ -234,8 +242,7 @@ export interface SessionCredentials {
  */
 export function generateSessionSecret(random?: Random): Uint8Array {
   const secret = random === undefined ? randomBytes(8) : Buffer.alloc(8);
-  if (random !== undefined)
-    for (const offset of [0, 4]) secret.writeUInt32LE(Math.floor(random() * 2 ** 32), offset);
+  if (random !== undefined) for (const offset of [0, 4]) secret.writeUInt32LE(Math.floor(random() * 2 ** 32), offset);
   secret[0] = (secret[0] ?? 0) | 1; // an all-zero secret means "no session"
   return secret;
 }
@@ -246,9 +253,9 @@ export function generateSessionSecret(random?: Random): Uint8Array {
  * @param acknowledged - The sequence number up to which the session's stored results may be discarded.
  */
 export function stampSession(frame: Buffer, session: SessionCredentials, sequence: number, acknowledged: number): void {
-  putU64(frame, FRAME_HEADER_BYTES + 24, session.id);
-  putU64(frame, FRAME_HEADER_BYTES + 32, sequence);
-  putU64(frame, FRAME_HEADER_BYTES + 40, acknowledged);
+  putU64(frame, FRAME_HEADER_BYTES + SESSION_OFFSET, session.id);
+  putU64(frame, FRAME_HEADER_BYTES + SEQUENCE_OFFSET, sequence);
+  putU64(frame, FRAME_HEADER_BYTES + ACKNOWLEDGED_OFFSET, acknowledged);
   frame.set(session.secret, FRAME_HEADER_BYTES + SECRET_OFFSET);
 }
 
@@ -280,7 +287,7 @@ export function replaceCommands(body: Uint8Array, commands: readonly Command[]):
   const batch = encodeCommands(META_GROUP, commands).subarray(FRAME_HEADER_BYTES);
   const original = CommandBatch.getRootAsCommandBatch(new FlatBuffer(body));
   const fields = [original.session(), original.sequence(), original.acknowledged(), original.secret()];
-  for (const [i, field] of fields.entries()) batch.writeBigUInt64LE(field, 24 + 8 * i);
+  for (const [i, field] of fields.entries()) batch.writeBigUInt64LE(field, SESSION_OFFSET + 8 * i);
   return batch;
 }
 

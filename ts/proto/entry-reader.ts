@@ -10,6 +10,7 @@ import { SliceCopier } from './slice-copier.js';
 import { malformed, readU64, type Span, type TableReader } from './table-reader.js';
 
 const ENTRY_BYTES = 16;
+// The bits of the field "key length and flags".
 const PRESENT = 0x8000_0000;
 const VALUE_OMITTED = 0x4000_0000;
 const HAS_TTL = 0x2000_0000;

@@ -76,8 +76,12 @@ export interface StoredEvent extends Omit<ClusterEvent, 'id'> {
   readonly writeId?: string | undefined;
 }
 
+const FILTER_BYTES_MAX = KiB;
+const REPLY_BYTES_MAX = 4 * MiB;
+
 const isOptionalInteger = isOptional(isNonNegativeInteger);
 const isOptionalString = isOptional(isString);
+/** The latest time that a `Date` can hold. */
 const DATE_MS_MAX = 8.64e15;
 const COMMON_FIELDS = {
   timeMs: (ms: unknown) => isNonNegativeInteger(ms) && (ms as number) <= DATE_MS_MAX,
@@ -103,7 +107,7 @@ export function ringOf(type: string): number {
 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeEventFilter(body: Uint8Array): EventFilter {
-  const { limit, before, type } = decodeJson(body, KiB) as Record<string, unknown>;
+  const { limit, before, type } = decodeJson(body, FILTER_BYTES_MAX) as Record<string, unknown>;
   if (type !== undefined && (typeof type !== 'string' || ringOf(type) < 0)) throw malformed('unknown event type');
   return {
     ...(limit !== undefined && { limit: requirePositiveInteger(limit, EVENTS_LIMIT.max, 'limit') }),
@@ -114,7 +118,7 @@ export function decodeEventFilter(body: Uint8Array): EventFilter {
 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeEventsReply(body: Uint8Array): { readonly events: readonly ClusterEvent[] } {
-  const reply = decodeJson(body, 4 * MiB);
+  const reply = decodeJson(body, REPLY_BYTES_MAX);
   if (!isEventsReply(reply)) throw malformed('invalid list of events');
   return reply as { events: ClusterEvent[] };
 }

@@ -83,7 +83,7 @@ export interface FrameHeader {
  */
 export function readFrameHeader(frame: Uint8Array): FrameHeader {
   if (frame.length < FRAME_HEADER_BYTES)
-    throw malformed(`the frame has ${frame.length} bytes, but its header needs 16`);
+    throw malformed(`the frame has ${frame.length} bytes, but its header needs ${FRAME_HEADER_BYTES}`);
   const kind = frame[0] ?? 0;
   return { kind, group: u32At(frame, 4), request: u32At(frame, 8), deadlineMs: u32At(frame, 12) || undefined };
 }

@@ -24,8 +24,8 @@ import { HEALTH, type LogEntry, type Message } from '../raft/messages.js';
 import { crc32OfRange } from './crc32.js';
 import { FORWARD, RAFT_FRAME } from './generated/peer/slots.js';
 import { putU32, u16At, u32At } from './integers.js';
-import { malformed, readU64, TableReader, writeI64 } from './table-reader.js';
 import { UTF8_BYTES_PER_UNIT_MAX } from './limits.js';
+import { malformed, readU64, TableReader, writeI64 } from './table-reader.js';
 
 export const PEER_PREFIX_BYTES = 24;
 /**
@@ -48,7 +48,11 @@ export const PEER_FRAME = {
   readRounds: 12,
 } as const;
 
+const HEAD_LENGTH_OFFSET = 4;
 const BODY_CRC_OFFSET = 8;
+const KIND_OFFSET = 12;
+const VERSION_OFFSET = 13;
+const RESERVED_OFFSET = 14;
 const SEQUENCE_OFFSET = 16;
 const PREFIX_CRC_OFFSET = 20;
 /** The frame kinds whose tails have their own checksums. */
@@ -72,17 +76,17 @@ export function readPeerPrefix(bytes: Uint8Array, offset: number, frameBytesMax:
   if (crc32OfRange(bytes, offset, offset + PREFIX_CRC_OFFSET) !== u32At(bytes, offset + PREFIX_CRC_OFFSET)) {
     throw malformed('frame prefix checksum mismatch');
   }
-  const version = bytes[offset + 13];
+  const version = bytes[offset + VERSION_OFFSET];
   if (version !== PEER_VERSION)
     throw new EraftError(
       'ERAFT_VERSION',
       `the peer uses version ${version} of the protocol between nodes, but this node uses version ${PEER_VERSION}. Upgrade the older node`,
     );
   const length = u32At(bytes, offset);
-  const headLength = u32At(bytes, offset + 4);
-  const kind = bytes[offset + 12] ?? 0;
+  const headLength = u32At(bytes, offset + HEAD_LENGTH_OFFSET);
+  const kind = bytes[offset + KIND_OFFSET] ?? 0;
   if (kind < PEER_FRAME.hello || kind > PEER_FRAME.readRounds) throw malformed(`unknown frame kind ${kind}`);
-  if (u16At(bytes, offset + 14) !== 0) throw malformed('reserved bits are set in the frame prefix');
+  if (u16At(bytes, offset + RESERVED_OFFSET) !== 0) throw malformed('reserved bits are set in the frame prefix');
   if (length > frameBytesMax) throw malformed(`the frame has ${length} bytes; the limit is ${frameBytesMax}`);
   if (headLength > length) throw malformed(`the head length ${headLength} exceeds the frame length ${length}`);
   const bodyCrc = u32At(bytes, offset + BODY_CRC_OFFSET);
@@ -111,10 +115,10 @@ export function sealPeerFrame(frame: Uint8Array, kind: number, tail: Uint8Array 
   const headLength = frame.length - PEER_PREFIX_BYTES;
   const bytes = typeof tail === 'number' ? NO_BYTES : tail;
   putU32(frame, 0, headLength + (typeof tail === 'number' ? tail : tail.length));
-  putU32(frame, 4, headLength);
+  putU32(frame, HEAD_LENGTH_OFFSET, headLength);
   putU32(frame, BODY_CRC_OFFSET, bodyCrcOf(kind, frame, PEER_PREFIX_BYTES, bytes));
-  frame[12] = kind;
-  frame[13] = PEER_VERSION;
+  frame[KIND_OFFSET] = kind;
+  frame[VERSION_OFFSET] = PEER_VERSION;
   return frame;
 }
 
@@ -140,6 +144,8 @@ export function finishPeerFrame(builder: Builder, root: number, kind: number, ta
 }
 
 const READ_BUFFER_BYTES = 256 * 1024;
+/** A read buffer that has grown by more than this factor is replaced once it is empty. */
+const KEPT_GROWTH_FACTOR_MAX = 4;
 
 /** Receives one frame. `kind` is a `PEER_FRAME` value. */
 export type FrameSink = (kind: number, head: Uint8Array, tail: Uint8Array) => void;
@@ -232,7 +238,10 @@ export class FrameReader {
   #keepRemainder(start: number): void {
     const remaining = this.#usedBytes - start;
     const needed = this.#prefix === null ? this.#initialBytes : PEER_PREFIX_BYTES + this.#prefix.length;
-    if (needed > this.#buffer.length || (remaining === 0 && this.#buffer.length > 4 * this.#initialBytes)) {
+    if (
+      needed > this.#buffer.length ||
+      (remaining === 0 && this.#buffer.length > KEPT_GROWTH_FACTOR_MAX * this.#initialBytes)
+    ) {
       const resized = new Uint8Array(Math.max(needed, this.#initialBytes));
       resized.set(this.#buffer.subarray(start, this.#usedBytes));
       this.#buffer = resized;
@@ -277,10 +286,11 @@ const TYPE = {
   appendRejected: 11,
 } as const;
 
+/** `| type u8 | padding | group u32 | from u64 | to u64 | term u64 | body, 56 bytes |` */
 export const RAFT_MESSAGE_BYTES = 88;
 /** The offset of `RaftMessage.body`. */
-const BODY = 32;
-const RECORD_BYTES_OFFSET = BODY + 48;
+const MESSAGE_BODY_OFFSET = 32;
+const RECORD_BYTES_OFFSET = MESSAGE_BODY_OFFSET + 48;
 const RAFT_MESSAGES_MAX = 65_536; // per frame
 const MESSAGES_OFFSET = 32;
 
@@ -299,12 +309,12 @@ export function encodeRaftFrame(messages: readonly OutgoingMessage[]): OwnedByte
   );
   const frame = new Uint8Array(buffer, byteOffset, length).fill(0);
   const view = new DataView(buffer, byteOffset + PEER_PREFIX_BYTES, length - PEER_PREFIX_BYTES);
-  view.setUint32(0, 16, true);
-  view.setUint16(10, 6, true);
-  view.setUint16(12, 8, true);
-  view.setUint16(14, 4, true);
-  view.setInt32(16, 6, true);
-  view.setUint32(20, 8, true);
+  view.setUint32(0, 16, true); // the root offset
+  view.setUint16(10, 6, true); // vtable: its own size
+  view.setUint16(12, 8, true); // vtable: the table's size
+  view.setUint16(14, 4, true); // vtable: messages
+  view.setInt32(16, 6, true); // to the vtable
+  view.setUint32(20, 8, true); // to the vector
   view.setUint32(28, messages.length, true);
   let tailBytes = 0;
   let offset = MESSAGES_OFFSET;
@@ -319,7 +329,7 @@ export function encodeRaftFrame(messages: readonly OutgoingMessage[]): OwnedByte
 
 /** Writes one RaftMessage. proto/peer.fbs defines the body of each type. */
 function writeMessage(view: DataView, offset: number, { group, message: m, recordBytes }: OutgoingMessage): void {
-  const body = offset + BODY;
+  const body = offset + MESSAGE_BODY_OFFSET;
   view.setUint8(
     offset,
     m.type !== 'appendReply' ? TYPE[m.type] : m.granted ? TYPE.appendAccepted : TYPE.appendRejected,
@@ -406,7 +416,7 @@ function readMessageFields(head: Uint8Array, offset: number, entries: LogEntry[]
   const from = readU64(head, offset + 8);
   const to = readU64(head, offset + 16);
   const term = readU64(head, offset + 24);
-  const body = offset + BODY;
+  const body = offset + MESSAGE_BODY_OFFSET;
   switch (tag) {
     case TYPE.append:
     case TYPE.heartbeat:
@@ -475,6 +485,7 @@ export interface ForwardHead {
 
 /** A longer user name is cut to this many UTF-16 code units. */
 const FORWARDED_USER_LENGTH_MAX = 128;
+const FORWARDED_USER_OFFSET = 40;
 
 /**
  * Encodes the prefix and head of a forwarded request or its reply. The tail is a client frame.
@@ -490,25 +501,26 @@ export function encodeForward(
   tail: Uint8Array,
 ): Uint8Array {
   const name = user === undefined ? undefined : Buffer.from(user.slice(0, FORWARDED_USER_LENGTH_MAX));
-  const nameBytes = name === undefined ? 0 : Math.ceil((name.length + 5) / 8) * 8;
-  const frame = Buffer.allocUnsafe(PEER_PREFIX_BYTES + 40 + nameBytes).fill(0);
+  // A string has a u32 length and a terminating zero, and the head is padded to a multiple of 8 bytes.
+  const nameBytes = name === undefined ? 0 : Math.ceil((4 + name.length + 1) / 8) * 8;
+  const frame = Buffer.allocUnsafe(PEER_PREFIX_BYTES + FORWARDED_USER_OFFSET + nameBytes).fill(0);
   const view = new DataView(frame.buffer, frame.byteOffset + PEER_PREFIX_BYTES);
-  view.setUint32(0, 16, true);
-  view.setUint16(4, 12, true);
-  view.setUint16(6, 24, true);
-  view.setUint16(8, 8, true);
+  view.setUint32(0, 16, true); // the root offset
+  view.setUint16(4, 12, true); // vtable: its own size
+  view.setUint16(6, 24, true); // vtable: the table's size
+  view.setUint16(8, 8, true); // vtable: request
   // A field is absent while its entry in the vtable is zero.
   if (deadlineMs !== undefined) view.setUint16(10, 4, true);
   if (relayTo !== undefined) view.setUint16(12, 16, true);
-  view.setInt32(16, 12, true);
+  view.setInt32(16, 12, true); // to the vtable
   view.setUint32(20, deadlineMs ?? 0, true);
   writeI64(view, 24, requestId);
   view.setUint32(32, relayTo ?? 0, true);
   if (name !== undefined) {
-    view.setUint16(14, 20, true);
-    view.setUint32(36, 4, true);
-    view.setUint32(40, name.length, true);
-    frame.set(name, PEER_PREFIX_BYTES + 44);
+    view.setUint16(14, 20, true); // vtable: user
+    view.setUint32(36, 4, true); // to the string
+    view.setUint32(FORWARDED_USER_OFFSET, name.length, true);
+    frame.set(name, PEER_PREFIX_BYTES + FORWARDED_USER_OFFSET + 4);
   }
   return sealPeerFrame(frame, kind, tail);
 }

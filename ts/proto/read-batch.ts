@@ -27,6 +27,16 @@ export const CONSISTENCY = { linearizable: 0, stale: 1 } as const;
  */
 export const READ_FLAG = { noValues: 1, absenceTokens: 2, pointInTime: 4 } as const;
 
+// Offsets within the body, as in the diagram at the top of this file.
+const VTABLE_OFFSET = 4;
+const TABLE_OFFSET = 20;
+const MIN_REVISION_OFFSET = 24;
+const SNAPSHOT_ID_OFFSET = 32;
+const LENGTHS_POINTER_OFFSET = 40;
+const DATA_POINTER_OFFSET = 44;
+const CONSISTENCY_OFFSET = 48;
+const FLAGS_OFFSET = 49;
+const COUNT_OFFSET = 52;
 const LENGTHS_OFFSET = 56;
 /**
  * The vtable's own size, the table's size, and the offsets of consistency, flags, min_revision, lengths, data and
@@ -78,7 +88,7 @@ export class ReadKeyBuffer {
     const frame = Buffer.allocUnsafe(this.frameBytes);
     frame.fill(0, 0, FRAME_HEADER_BYTES + LENGTHS_OFFSET);
     this.encodeBody(frame, FRAME_HEADER_BYTES, consistency, flags, minRevision);
-    if (snapshotId !== undefined) frame.writeBigUInt64LE(BigInt(snapshotId), FRAME_HEADER_BYTES + 32);
+    if (snapshotId !== undefined) frame.writeBigUInt64LE(BigInt(snapshotId), FRAME_HEADER_BYTES + SNAPSHOT_ID_OFFSET);
     return frame;
   }
 
@@ -86,16 +96,16 @@ export class ReadKeyBuffer {
   encodeBody(target: Buffer, bodyOffset: number, consistency: number, flags: number, minRevision: number): void {
     const keyCount = this.#lengths.length;
     const dataOffset = LENGTHS_OFFSET + 4 * keyCount;
-    putU32(target, bodyOffset, 20);
-    target.set(VTABLE, bodyOffset + 4);
-    putU32(target, bodyOffset + 20, 16);
-    putU32(target, bodyOffset + 24, minRevision % 2 ** 32);
-    putU32(target, bodyOffset + 28, Math.floor(minRevision / 2 ** 32));
-    putU32(target, bodyOffset + 40, LENGTHS_OFFSET - 4 - 40);
-    putU32(target, bodyOffset + 44, dataOffset - 44);
-    target[bodyOffset + 48] = consistency;
-    target[bodyOffset + 49] = flags;
-    putU32(target, bodyOffset + 52, keyCount);
+    putU32(target, bodyOffset, TABLE_OFFSET);
+    target.set(VTABLE, bodyOffset + VTABLE_OFFSET);
+    putU32(target, bodyOffset + TABLE_OFFSET, TABLE_OFFSET - VTABLE_OFFSET);
+    putU32(target, bodyOffset + MIN_REVISION_OFFSET, minRevision % 2 ** 32);
+    putU32(target, bodyOffset + MIN_REVISION_OFFSET + 4, Math.floor(minRevision / 2 ** 32));
+    putU32(target, bodyOffset + LENGTHS_POINTER_OFFSET, COUNT_OFFSET - LENGTHS_POINTER_OFFSET);
+    putU32(target, bodyOffset + DATA_POINTER_OFFSET, dataOffset - DATA_POINTER_OFFSET);
+    target[bodyOffset + CONSISTENCY_OFFSET] = consistency;
+    target[bodyOffset + FLAGS_OFFSET] = flags;
+    putU32(target, bodyOffset + COUNT_OFFSET, keyCount);
     this.#lengths.copyTo(target, bodyOffset + LENGTHS_OFFSET, 0, keyCount);
     putU32(target, bodyOffset + dataOffset, this.#data.length);
     this.#data.copyTo(target, bodyOffset + dataOffset + 4, 0, this.#data.length);

@@ -3,6 +3,7 @@
 import { isListOf, isNonNegativeInteger, isStringUpTo, isTaggedUnion } from './json-validators.js';
 
 export const BEHIND_GROUPS_MAX = 1_024;
+const REASON_LENGTH_MAX = 256;
 
 /** The reason why a quorum cannot count on a node. */
 export type ReplicationFault =
@@ -22,7 +23,7 @@ export type ReplicationFault =
     };
 
 export const isReplicationFault = isTaggedUnion('kind', {
-  node: { reason: isStringUpTo(256) },
+  node: { reason: isStringUpTo(REASON_LENGTH_MAX) },
   behind: { groups: isListOf(isNonNegativeInteger, BEHIND_GROUPS_MAX), durationMs: isNonNegativeInteger },
 });
 

@@ -133,12 +133,16 @@ export type ResultBatch = {
   | { readonly status: Exclude<BatchStatus, typeof BATCH_STATUS.applied>; readonly firstRevision: number | undefined }
 );
 
+/** `| tag u8 | flags u8 | condition index u16 | value length u32 | two operands, i64 each |` */
 const RESULT_BYTES = 24;
+/** `| tag u8 | operand i64 |` */
 const OPERATION_RESULT_BYTES = 9;
 /** V8 copies a substring up to this length. A longer substring would keep the whole original string alive. */
 const COPIED_SLICE_MAX = 12;
 /** A body with at most this many bytes per command is converted to text as a whole. */
 const SMALL_RESULT_BYTES = 64;
+
+// The flags of a result. The three bits from `TYPE_SHIFT` on hold the type of its value.
 const VALUE_OMITTED = 1;
 const TYPE_SHIFT = 1;
 const WATCHED_KEY_CHANGED = 1 << 4;
@@ -231,6 +235,7 @@ class ResultReader {
       case 'redisIncomplete':
         return { type, cost: this.#operand(0), report: this.#text() };
     }
+    // The results below cannot be decoded if their value was omitted.
     if (this.#hasFlag(VALUE_OMITTED)) return { type: 'omitted' };
     switch (type) {
       case 'changeLogEnd':

@@ -139,13 +139,15 @@ type QueryResult = { readonly cost: number } & (
   | { readonly type: 'reply'; readonly reply: Uint8Array }
   | { readonly type: 'tooLarge' }
 );
+/** `| status u8 | cost u32 |` */
 const QUERY_HEADER_BYTES = 5;
+const QUERY_STATUS_REPLY = 0;
 
 /** Decodes the value of the entry on which a query ran. @throws ERAFT_BAD_REQUEST */
 export function decodeQueryResult(value: Uint8Array): QueryResult {
   if (value.length < QUERY_HEADER_BYTES) throw malformed('truncated query result');
   const cost = u32At(value, 1);
-  return value[0] === 0
+  return value[0] === QUERY_STATUS_REPLY
     ? { type: 'reply', cost, reply: value.subarray(QUERY_HEADER_BYTES) }
     : { type: 'tooLarge', cost };
 }

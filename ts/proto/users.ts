@@ -105,6 +105,7 @@ export type UsersRequest =
 
 export const NO_RIGHTS: Rights = { read: [], write: [], monitor: false, admin: false, certificate: false, limits: {} };
 export const USERS_REQUEST_BYTES_MAX = 128 * KiB;
+/** The limit for both `TokenTimes`: 100 years. */
 export const TOKEN_MS_MAX = 100 * 365 * 86_400_000;
 
 /**
@@ -113,6 +114,9 @@ export const TOKEN_MS_MAX = 100 * 365 * 86_400_000;
  */
 const PREFIXES_MAX = 32;
 const PREFIX_BYTES_MAX = 256;
+const TOKEN_HASH_DIGITS = 64;
+const TOKEN_ID_DIGITS = 12;
+const CHANGE_ID_DIGITS = 16;
 const LIMIT_NAMES = ['requestsPerSecond', 'bytesPerSecond', 'connections', 'watches'];
 
 /** Hashes a token for storage. Tokens are long and random, so a fast hash without a salt is sufficient. */
@@ -121,7 +125,7 @@ export function hashToken(token: string): string {
 }
 
 export function tokenIdFromHash(hash: string): string {
-  return hash.slice(0, 12);
+  return hash.slice(0, TOKEN_ID_DIGITS);
 }
 
 export function prefixToBytes(prefix: JsonBytes): Buffer {
@@ -139,7 +143,7 @@ export function decodeUsersRequest(body: Uint8Array): UsersRequest {
   if (type === 'list' || type === 'whoami' || type === 'refresh' || type === 'persist' || type === 'confirm')
     return { type };
   const name = validateUserName(fields.name);
-  const change = requireHex(fields.change, 16, 'change');
+  const change = requireHex(fields.change, CHANGE_ID_DIGITS, 'change');
   switch (type) {
     case 'add':
     case 'update':
@@ -149,10 +153,10 @@ export function decodeUsersRequest(body: Uint8Array): UsersRequest {
     case 'issue': {
       const ttlMs = optionalInteger(fields.ttlMs, 1, TOKEN_MS_MAX, 'ttlMs');
       const retireMs = optionalInteger(fields.retireMs, 0, TOKEN_MS_MAX, 'retireMs');
-      return { type, name, change, hash: requireHex(fields.hash, 64, 'hash'), ttlMs, retireMs };
+      return { type, name, change, hash: requireHex(fields.hash, TOKEN_HASH_DIGITS, 'hash'), ttlMs, retireMs };
     }
     case 'revoke':
-      return { type, name, change, id: requireHex(fields.id, 12, 'the token id') };
+      return { type, name, change, id: requireHex(fields.id, TOKEN_ID_DIGITS, 'the token id') };
     default:
       return throwBadRequest('unknown user request type');
   }
