@@ -1,6 +1,7 @@
 // The planner for the members of the meta group. It spreads the votes by the same rules as the replicas of a shard
 // (plan.ts), and is a pure function too. ts/kv/admin/autopilot.ts carries its steps out.
 import type { Labels } from '../base/labels.js';
+import { META_GROUP } from '../proto/frame.js';
 import type { MembershipChange } from '../proto/members.js';
 import { type CandidateNode, CandidateNodes, colocationPenalty } from './candidate-nodes.js';
 import type { PlanNode } from './plan-input.js';
@@ -43,7 +44,7 @@ function planVoteMove(members: readonly PlanMember[], leader: number): MemberSte
   if (!voters.every(({ isHealthy }) => isHealthy)) return undefined;
   // Plan the voters as if they were the replicas of a shard. `preferredLeader` keeps the leader among them, because an
   // operator may have chosen this leader. A voter that shares its location moves instead.
-  const group = { group: 0, nodes: ids, leader, pinned: null, preferredLeader: leader };
+  const group = { group: META_GROUP, nodes: ids, leader, pinned: null, preferredLeader: leader };
   const target = new TargetPlacement(group, candidates, ids.length);
   target.improveSpread(candidates);
   const from = target.currentNodes.find((node) => !target.nodes.includes(node));
