@@ -13,6 +13,9 @@ import type {
 import type { RaftLog } from './raft-log.js';
 import type { SnapshotPosition } from './ready.js';
 
+/** Below every log index, including the 0 of an empty log. */
+const NOTHING_ACKED = -1;
+
 /**
  * The follower side of a replica. Handles appends, heartbeats and snapshots, and produces the replies.
  *
@@ -31,10 +34,11 @@ export class FollowerState {
   // `enterTerm` resets the following fields.
   #term: number;
   #leader: ReplicaId = 0;
+  /** The highest replication session (`Progress.session`) in the leader's messages. Replies echo it. */
   #session = 0;
   /** The highest index up to which the log is known to match the leader of this term. */
   #matchIndex: number;
-  #lastAcked = -1; // The last index acknowledged in this session, or -1 if none.
+  #lastAcked = NOTHING_ACKED; // The last index acknowledged in this session.
   #ackPending = false;
   #heartbeatReplyPending = false;
 
@@ -191,7 +195,7 @@ export class FollowerState {
    */
   #resetSession(): void {
     this.#session = 0;
-    this.#lastAcked = -1;
+    this.#lastAcked = NOTHING_ACKED;
   }
 
   // SAFETY: an acknowledgement covers only entries that are durable and match the leader's log
@@ -286,7 +290,7 @@ export class FollowerState {
     this.#leader = m.from;
     if (m.session <= this.#session) return;
     this.#session = m.session;
-    this.#lastAcked = -1;
+    this.#lastAcked = NOTHING_ACKED;
   }
 
   /**
