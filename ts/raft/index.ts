@@ -13,6 +13,7 @@
 // - hard-state.ts: the term and vote, and their durability.
 // - raft-log.ts: the log, as the index, term and size of each entry.
 // - candidate.ts: the election timer and vote counting.
+// - term-rules.ts: the handling of messages from other terms.
 // - leader.ts: commit, configuration changes and messages to followers.
 // - progress.ts: the leader's view of each follower.
 // - catch-up-limiter.ts: the rate limit for a lagging follower that the quorum does not need.

@@ -1,5 +1,5 @@
 import { DEBUG_ASSERTIONS, invariant, unreachable } from '../base/invariant.js';
-import { CandidateState, hasProspectiveTerm, leaderImpliedBy, replyToStaleTerm, voteReply } from './candidate.js';
+import { CandidateState, voteReply } from './candidate.js';
 import { type InitialState, type RaftConfig, validateRaftConfig } from './config.js';
 import type { Members, RaftConfiguration } from './configuration.js';
 import { FollowerState } from './follower.js';
@@ -20,6 +20,7 @@ import type { ProgressStatus } from './progress.js';
 import { RaftLog } from './raft-log.js';
 import type { ReadIndexResult } from './read-only.js';
 import type { PersistMarker, ProposeResult, Ready, Role, SnapshotPosition } from './ready.js';
+import { hasProspectiveTerm, leaderImpliedBy, replyToStaleTerm } from './term-rules.js';
 
 /**
  * The Raft core of one replica, comparable to etcd's `RawNode`: the protocol without I/O, clock or randomness.
