@@ -14,18 +14,19 @@ pub(super) const L0_COMPACTION_TRIGGER: i32 = 12;
 pub(super) const L0_SLOWDOWN_TRIGGER: i32 = 40;
 pub(super) const L0_STOP_TRIGGER: i32 = 56;
 /// The numbers of level-0 files at a backlog of 0 and of 1.
-const L0_FILES: Range<u64> = 13..36;
+const L0_FILES: Range<u64> = L0_COMPACTION_TRIGGER as u64 + 1..36;
 
-/// A large store has more levels, and so more bytes await compaction while it keeps up. The backlog
-/// starts at half of the store's size, within these bounds, and is 1 at `PENDING_FACTOR` times
-/// that.
+/// The backlog starts to grow when the bytes that await compaction reach half of the store's size,
+/// clamped to this range. A large store has more levels, and so normally has more pending bytes.
 const PENDING_START_BYTES: Range<u64> = 2 * GIB..32 * GIB;
+/// The backlog is 1 at this multiple of the pending bytes at which it starts to grow.
 const PENDING_FACTOR: u64 = 4;
 /// The pending bytes at which RocksDB slows writes down. It stops them at twice as many.
 pub(super) const PENDING_SLOWDOWN_BYTES: u64 = (PENDING_FACTOR + 2) * PENDING_START_BYTES.end;
 
 /// The time constant of the moving average. RocksDB's figures jump with each flush and compaction.
 const SMOOTHING_MS: f64 = 10_000.0;
+const NEGLIGIBLE_BACKLOG: f64 = 0.01;
 
 /// RocksDB's figures at one moment.
 #[derive(Clone, Copy, Default)]
@@ -62,7 +63,7 @@ impl SmoothedBacklog {
         let weight = 1.0 - (-(elapsed_ms as f64) / SMOOTHING_MS).exp();
         self.value += weight * (backlog - self.value);
         // The average alone would never reach zero, and writes would stay paced.
-        if backlog == 0.0 && self.value < 0.01 {
+        if backlog == 0.0 && self.value < NEGLIGIBLE_BACKLOG {
             self.value = 0.0;
         }
     }
