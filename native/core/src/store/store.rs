@@ -278,12 +278,12 @@ impl Store {
     /// backlog. It also has them free the space of old change log pages when that is
     /// due. Call this about once per second, but not after `stop_compactions`. May write to disk.
     pub fn adjust_compactions(&self, now_ms: u64) {
-        self.database.adjust_compactions(now_ms);
+        self.database.tuner.adjust(&self.database, now_ms);
     }
 
     /// Returns how far compactions are behind, from 0 to 1, as of `adjust_compactions`.
     pub fn compaction_backlog(&self) -> f64 {
-        self.database.backlog()
+        self.database.tuner.backlog()
     }
 
     /// Returns the disk space that compactions use and need. Lists the store's directory.
@@ -429,6 +429,7 @@ impl Store {
         // Redis clients expect their data in memory. Other workloads do not pay for a second copy.
         let adds_rows = closed.iter().any(|closed| closed.has_redis_traffic);
         self.database
+            .tuner
             .has_redis_traffic
             .fetch_or(adds_rows, Ordering::Relaxed);
         self.row_cache

@@ -4,43 +4,36 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 
-use parking_lot::Mutex;
 use rocksdb::{
     Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBPinnableSlice, DEFAULT_COLUMN_FAMILY_NAME,
-    ErrorKind, FlushOptions, InfoLogger, IteratorMode, LiveFile, LogLevel, Options, Range,
-    ReadOptions, ReadTier, Snapshot, WriteBatch, WriteOptions, properties,
+    ErrorKind, FlushOptions, InfoLogger, LogLevel, Options, Range, ReadOptions, ReadTier, Snapshot,
+    WriteBatch, WriteOptions, properties,
 };
 
-use super::backlog::{CompactionLoad, SmoothedBacklog};
-use super::change_log_family::{self, BlobGcSwitch, CHANGE_LOG_FAMILY};
+use super::change_log_family::{self, CHANGE_LOG_FAMILY};
 use super::checksums::ChecksumVerifier;
 use super::compaction_throttle::CompactionUrgency;
+use super::compaction_tuner::CompactionTuner;
 use super::keys::{
     IDENTITY_KEY, METADATA_PREFIX, PREFIX_BYTES, Prefix, RowRange, change_log_page_key,
     change_log_page_range, group_prefix, is_change_log_key, keyspace_begin, keyspace_end,
     metadata_row_range,
 };
 use super::large_rows::{self, ObsoleteBodies, RowHead};
-use super::options::{BOTTOMMOST_DELAY_SECONDS, COMPACTION_FILES_MAX, DELETIONS_WINDOW};
+use super::options::DELETIONS_WINDOW;
 use super::rows::{Rows, uncached};
 use super::write_batch::WriteBatchBuilder;
 use crate::store::{InjectedDamage, MemoryDisk, StoreError, StoreOptions};
-use crate::sys;
-use crate::sys::{FileSystem, Quota, RealFileSystem};
+use crate::sys::{self, FileSystem, Quota, RealFileSystem};
 
 /// The format version of keys and values. See docs/internals/log-format.md.
 pub const FORMAT_VERSION: u32 = 13;
-/// A store up to this size may be kept in the block cache (see `adjust_prepopulation`).
-const SMALL_STORE_BYTES: u64 = 128 * 1024 * 1024;
 /// An upper estimate of the bytes that a flush writes in addition to keys and values.
-const FLUSH_OVERHEAD_BYTES: u64 = 256 * 1024;
+pub(super) const FLUSH_OVERHEAD_BYTES: u64 = 256 * 1024;
 /// Deleted ranges smaller than this do not trigger a compaction. Their disk space is reclaimed by
 /// the next regular one.
 pub(super) const RECLAIM_BYTES_MIN: u64 = 4 * 1024 * 1024;
-/// With space for this many table files, and for each thread's part, any compactions fit.
-const AMPLE_SPACE_FILES: u64 = 168;
 /// Tests use an in-memory disk with background compactions disabled, to be deterministic. There,
 /// `flush` runs a compaction itself when there are this many level-0 files.
 const MEMORY_L0_FILES_MAX: i32 = 4;
@@ -51,23 +44,13 @@ const FULL_BATCH_BYTES: usize = 1024 * 1024;
 
 pub(in crate::store) struct Database {
     pub db: DB,
-    /// A shared flag that, while set, lifts the rate limit on compactions.
-    compaction_urgency: CompactionUrgency,
-    compaction_threads: u64,
-    backlog: Mutex<SmoothedBacklog>,
     obsolete_bodies: ObsoleteBodies,
-    blob_gc: BlobGcSwitch,
     checksums: ChecksumVerifier,
-    /// True while RocksDB's own compactions are off, because one might fill the disk.
-    are_compactions_paused: AtomicBool,
-    table_file_bytes: u64,
+    pub tuner: CompactionTuner,
+    pub(super) table_file_bytes: u64,
     quota: Quota,
     block_cache: Cache,
     block_cache_bytes: usize,
-    /// The value of RocksDB's option `prepopulate_block_cache`.
-    prepopulation: Mutex<&'static str>,
-    /// True once a Redis client has written to the store since it was opened.
-    pub has_redis_traffic: AtomicBool,
     write_options: WriteOptions,
     no_slowdown_write_options: WriteOptions,
     /// Options for reads that may access the disk.
@@ -117,18 +100,12 @@ impl Database {
         let database = Database {
             obsolete_bodies: ObsoleteBodies::load(&db),
             db,
-            compaction_urgency,
-            compaction_threads: options.compaction_threads,
-            backlog: Mutex::default(),
-            blob_gc: BlobGcSwitch::default(),
             checksums: ChecksumVerifier::default(),
-            are_compactions_paused: AtomicBool::new(false),
+            tuner: CompactionTuner::new(options, compaction_urgency),
             table_file_bytes: options.table_file_bytes,
             quota: options.quota.clone(),
             block_cache: rocksdb_options.block_cache,
             block_cache_bytes: options.block_cache_bytes(),
-            prepopulation: Mutex::new("kFlushAndCompaction"),
-            has_redis_traffic: AtomicBool::new(false),
             write_options: write_options(/* no_slowdown */ false),
             no_slowdown_write_options: write_options(/* no_slowdown */ true),
             disk_options: ReadOptions::default(),
@@ -141,7 +118,7 @@ impl Database {
         Ok(database)
     }
 
-    /// Implements `Store::destroy`. The directory stays, because it may be a mount point.
+    /// Deletes the store's files. The directory stays, because it may be a mount point.
     pub fn destroy(path: &Path, options: &StoreOptions) -> Result<(), StoreError> {
         if let Some(disk) = &options.memory_disk {
             let mut options = Options::default();
@@ -167,13 +144,14 @@ impl Database {
         })
     }
 
-    /// A damaged block is never in the block cache, so a read from memory must miss such a row.
+    /// Returns true if a test has damaged this row. A read from memory must then miss it, because a
+    /// block that is really damaged is never in the block cache.
     pub fn has_injected_damage(&self, row_key: &[u8]) -> bool {
         let disk = self.memory_disk.as_ref();
         disk.is_some_and(|disk| disk.check_row(row_key).is_err())
     }
 
-    /// Implements `Store::check_compactions`.
+    /// Fails if a compaction has found a damaged file, and has stopped RocksDB.
     pub fn check_compactions(&self) -> Result<(), StoreError> {
         if self.int_property(properties::BACKGROUND_ERRORS) == 0 {
             return Ok(());
@@ -316,7 +294,7 @@ impl Database {
         )
     }
 
-    /// Returns a row, given what RocksDB has `stored` under its key.
+    /// Returns `stored`, or the body of the large row to which it refers (see `large_rows.rs`).
     #[inline]
     pub fn resolve<'d>(
         &'d self,
@@ -358,7 +336,7 @@ impl Database {
     pub fn flush(&self, written_bytes: u64) -> Result<(), StoreError> {
         if let Some(memory_disk) = &self.memory_disk {
             memory_disk.check_flush(self.file_bytes() + self.unflushed_bytes())?;
-        } else if !self.has_disk_space_for(written_bytes) {
+        } else if !self.has_space_to_flush(written_bytes) {
             let reason = "not enough free space to flush the memtables".to_owned();
             return Err(StoreError::DiskFull { reason });
         } else {
@@ -386,7 +364,7 @@ impl Database {
     }
 
     fn compact_memory_disk(&self) {
-        let is_due = |family| level0_file_count(&self.db, family) >= Some(MEMORY_L0_FILES_MAX);
+        let is_due = |family| self.level0_file_count(family) >= Some(MEMORY_L0_FILES_MAX);
         if self.families().into_iter().any(is_due) {
             for family in self.families() {
                 self.db.compact_range_cf::<&[u8], &[u8]>(family, None, None);
@@ -394,83 +372,15 @@ impl Database {
         }
     }
 
-    /// Implements `Store::adjust_compactions`.
-    pub fn adjust_compactions(&self, now_ms: u64) {
-        let store_bytes = self.int_property(properties::LIVE_SST_FILES_SIZE);
-        let ample_files = AMPLE_SPACE_FILES + self.compaction_threads * COMPACTION_FILES_MAX;
-        let ample_bytes = (4 * store_bytes).min(ample_files * self.table_file_bytes);
-        let is_space_short = self.memory_disk.is_none() && !self.has_free_bytes(ample_bytes);
-        let should_pause = is_space_short && !self.has_disk_space_to_compact(u64::MAX, 0);
-        // Slower writes would not help compactions that do not run.
-        let backlog = match should_pause {
-            true => 0.0,
-            false => self.compaction_load(store_bytes).backlog(),
-        };
-        self.backlog.lock().update(backlog, now_ms);
-        // With little free space, a backlog could become too large to compact.
-        self.compaction_urgency
-            .set(is_space_short || self.backlog() > 0.0);
-        if self
-            .are_compactions_paused
-            .swap(should_pause, Ordering::Relaxed)
-            != should_pause
-        {
-            // The option changes even if the OPTIONS file cannot be written.
-            let _ = self
-                .db
-                .set_options(&[("disable_auto_compactions", &should_pause.to_string())]);
-        }
-        self.adjust_prepopulation(store_bytes);
-        self.blob_gc
-            .update(&self.db, RECLAIM_BYTES_MIN, |live_bytes| {
-                let needed = live_bytes + self.unflushed_bytes() + self.table_file_bytes;
-                self.memory_disk.is_some() || self.has_free_bytes(needed)
-            });
+    pub(super) fn level0_file_count(&self, family: &ColumnFamily) -> Option<i32> {
+        let count = self
+            .db
+            .property_value_cf(family, properties::num_files_at_level(0));
+        count.ok()??.parse().ok()
     }
 
-    /// A small store stays in the block cache. In a larger one, the output of compactions is mostly
-    /// old data, and caching every flush stalls a bulk load, so that is done only for Redis
-    /// clients.
-    fn adjust_prepopulation(&self, store_bytes: u64) {
-        // The factor allows for the compression of the files.
-        let is_small = store_bytes <= SMALL_STORE_BYTES.min(self.block_cache_bytes as u64 / 2);
-        let (mode, delay) = match (is_small, self.has_redis_traffic.load(Ordering::Relaxed)) {
-            (true, _) => ("kFlushAndCompaction", BOTTOMMOST_DELAY_SECONDS),
-            (false, true) => ("kFlushOnly", 0),
-            (false, false) => ("kDisable", 0),
-        };
-        let has_changed = std::mem::replace(&mut *self.prepopulation.lock(), mode) != mode;
-        if has_changed && self.memory_disk.is_none() {
-            let table_options = format!("{{prepopulate_block_cache={mode}}}");
-            // The options change even if the OPTIONS file cannot be written.
-            let _ = self.db.set_options(&[
-                ("block_based_table_factory", &table_options),
-                ("bottommost_file_compaction_delay", &delay.to_string()),
-            ]);
-        }
-    }
-
-    fn compaction_load(&self, store_bytes: u64) -> CompactionLoad {
-        let counts = self
-            .families()
-            .map(|family| level0_file_count(&self.db, family));
-        CompactionLoad {
-            level0_files: counts.into_iter().flatten().max().unwrap_or(0) as u64,
-            pending_bytes: self.int_property(properties::ESTIMATE_PENDING_COMPACTION_BYTES),
-            store_bytes,
-        }
-    }
-
-    /// Implements `Store::compaction_backlog`.
-    pub fn backlog(&self) -> f64 {
-        self.backlog.lock().value
-    }
-
-    fn has_free_bytes(&self, needed: u64) -> bool {
-        self.free_bytes() >= needed
-    }
-
-    fn free_bytes(&self) -> u64 {
+    /// Returns the free space of the disk, which is unlimited for an in-memory disk.
+    pub(super) fn free_bytes(&self) -> u64 {
         match self.memory_disk {
             Some(_) => u64::MAX,
             None => self.quota.space_of(self.db.path()).free_bytes,
@@ -486,58 +396,10 @@ impl Database {
     /// Returns true if the disk has enough free space for a flush. After a flush fails for lack of
     /// space, RocksDB rejects all writes until a whole memtable fits on the disk. Skipping such a
     /// flush lets the node continue to apply entries in memory and to serve reads.
-    fn has_disk_space_for(&self, written_bytes: u64) -> bool {
+    fn has_space_to_flush(&self, written_bytes: u64) -> bool {
         // Both sizes overestimate the data to flush, so use the smaller one.
         let needed = written_bytes.min(self.unflushed_bytes()) + FLUSH_OVERHEAD_BYTES;
-        self.has_free_bytes(needed)
-    }
-
-    /// Returns true if the disk has space for a flush, and for compacting a range with `live_bytes`
-    /// of live rows and `garbage_bytes` of deleted ones. Always false for an in-memory disk, which
-    /// `flush` compacts.
-    pub(super) fn has_disk_space_to_compact(&self, live_bytes: u64, garbage_bytes: u64) -> bool {
-        let fits = |bytes| self.has_free_bytes(bytes + self.unflushed_bytes());
-        let store_bytes = self.int_property(properties::LIVE_SST_FILES_SIZE);
-        // The files at both ends of the range are rewritten in full.
-        let part_bytes = live_bytes.min(COMPACTION_FILES_MAX * self.table_file_bytes)
-            + 2 * self.table_file_bytes;
-        self.memory_disk.is_none()
-            && (fits(store_bytes.saturating_sub(garbage_bytes))
-                || fits(part_bytes.max(self.top_level_bytes())))
-    }
-
-    /// Returns true if a copy of all live rows fits on the disk. Reads at most that much of them.
-    pub(super) fn has_disk_space_for_live_rows(&self) -> bool {
-        let mut options = ReadOptions::default();
-        options.fill_cache(false);
-        options.set_max_skippable_internal_keys(10_000_000); // closing the store waits for this
-        let mut rows = self.db.iterator_opt(IteratorMode::Start, options);
-        let left = rows.try_fold(self.free_bytes(), |left, row| {
-            let (key, value) = row.ok()?;
-            left.checked_sub((key.len() + value.len()) as u64)
-        });
-        left.is_some_and(|left| left > self.unflushed_bytes() + FLUSH_OVERHEAD_BYTES)
-    }
-
-    /// Returns the size of level 0 and of the level below it, which are merged in one step.
-    pub(super) fn top_level_bytes(&self) -> u64 {
-        let base_level = self.int_property(properties::BASE_LEVEL) as i32;
-        let top_files = self.table_files().filter(|file| file.level <= base_level);
-        top_files.map(|file| file.size as u64).sum()
-    }
-
-    fn table_files(&self) -> impl Iterator<Item = LiveFile> {
-        let files = self.db.live_files().unwrap_or_default().into_iter();
-        files.filter(|file| file.column_family_name == DEFAULT_COLUMN_FAMILY_NAME)
-    }
-
-    /// Returns the end of a range from `first` that is one part of a compaction, or `None` if the
-    /// rest of the store is no larger.
-    pub(super) fn end_of_part(&self, first: &[u8]) -> Option<Vec<u8>> {
-        let ends = self.table_files().filter_map(|file| file.end_key);
-        let mut ends: Vec<_> = ends.filter(|end| &end[..] > first).collect();
-        ends.sort_unstable();
-        ends.into_iter().nth(COMPACTION_FILES_MAX as usize)
+        self.free_bytes() >= needed
     }
 
     /// Returns the key under which the table files hold most of a row, and the row's uncompressed
@@ -732,13 +594,6 @@ impl Drop for Database {
         self.db.cancel_all_background_work(/* wait */ true);
         self.restrict_permissions();
     }
-}
-
-fn level0_file_count(db: &DB, family: &ColumnFamily) -> Option<i32> {
-    db.property_value_cf(family, properties::num_files_at_level(0))
-        .ok()??
-        .parse()
-        .ok()
 }
 
 fn write_options(no_slowdown: bool) -> WriteOptions {

@@ -167,7 +167,7 @@ impl StoreOptions {
         // - Without `bottommost_file_compaction_delay`, a flushed file with no older file below it
         //   is rewritten as soon as any snapshot is released, even if it has nothing to drop.
         // - `prepopulate_block_cache` keeps recently written rows in memory after their flush; see
-        //   `Database::adjust_prepopulation`. The simulator's data would never leave the cache, so
+        //   `compaction_tuner.rs`. The simulator's data would never leave the cache, so
         //   its misses would go untested.
         let prepopulate = match self.memory_disk {
             None => "kFlushAndCompaction",

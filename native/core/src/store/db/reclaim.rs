@@ -21,6 +21,9 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use rocksdb::properties::BACKGROUND_ERRORS;
 
+use super::compaction_space::{
+    compaction_fits, end_of_compaction, largest_compaction_fits, live_rows_fit,
+};
 use super::database::{Database, RECLAIM_BYTES_MIN};
 
 /// The most keys in a sample.
@@ -123,8 +126,7 @@ impl Reclaimer {
     }
 
     fn has_space_to_sweep(&self) -> bool {
-        self.database
-            .has_disk_space_to_compact(u64::MAX, /* garbage_bytes */ 0)
+        largest_compaction_fits(&self.database)
     }
 
     /// Adds the rows that the sampled deletions hide to `garbage`.
@@ -160,9 +162,7 @@ impl Reclaimer {
             false => GARBAGE_DIVISOR,
         };
         if bytes >= range_bytes / divisor
-            && self
-                .database
-                .has_disk_space_to_compact(live_bytes, bytes.min(range_bytes))
+            && compaction_fits(&self.database, live_bytes, bytes.min(range_bytes))
         {
             return Some(samples);
         }
@@ -227,12 +227,12 @@ impl Reclaimer {
         } else if !self.has_space_to_sweep() {
             // Compacting the whole store can still succeed if nearly all rows are deleted.
             self.spawn(|database| {
-                if database.has_disk_space_for_live_rows() {
+                if live_rows_fit(database) {
                     database.db.compact_range(None::<&[u8]>, None::<&[u8]>);
                 }
             });
         } else if let Some(first) = self.sweep_from.take() {
-            let last = self.database.end_of_part(&first);
+            let last = end_of_compaction(&self.database, &first);
             self.sweep_from = last.clone();
             self.spawn(move |database| database.db.compact_range(Some(first), last));
         }

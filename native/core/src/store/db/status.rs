@@ -2,6 +2,7 @@
 
 use rocksdb::properties;
 
+use super::compaction_space::top_level_bytes;
 use super::database::Database;
 use super::unlisted_tables::tables_in;
 
@@ -60,7 +61,7 @@ pub(in crate::store) fn compaction_space(database: &Database) -> CompactionSpace
         .sum();
     CompactionSpace {
         used_bytes: bytes.saturating_sub(database.summed_property(properties::LIVE_SST_FILES_SIZE)),
-        needed_bytes: database.top_level_bytes(),
+        needed_bytes: top_level_bytes(database),
         is_running: database.int_property(properties::NUM_RUNNING_COMPACTIONS) > 0,
     }
 }
