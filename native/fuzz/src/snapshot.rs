@@ -8,8 +8,8 @@
 
 use std::path::Path;
 
-use eraft_core::snapshot::internals::{CHUNK_HEADER_BYTES, chunk_checksum, is_trailer, part_bytes};
-use eraft_core::snapshot::{Encoder, Header, Reader, SnapshotError, Verifier};
+use eraft_core::snapshot::internals::{CHUNK_HEADER_BYTES, chunk_checksum, is_trailer};
+use eraft_core::snapshot::{Encoder, Header, Reader, SnapshotError, Verifier, part_bytes};
 use eraft_core::sys::{FileSystem, MemoryFileSystem, write_file_durably};
 
 use crate::decoder::{Decoder, Samples, fix_checksum, fix_trailing_checksum};
@@ -35,7 +35,7 @@ fn is_complete_snapshot(mut bytes: &[u8]) -> bool {
             return false;
         }
         if offset == 0 {
-            let (header, ..) = Header::decode(part, Path::new("")).unwrap();
+            let header = Header::decode(part, Path::new("")).unwrap().header;
             // Skip bytes 0..20 (magic, version, length, and the writer's chunk size limit, which
             // may differ from ours), and the last 8 (checksum and padding).
             let compared = 20..part.len() - 8;

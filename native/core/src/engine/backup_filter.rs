@@ -114,7 +114,7 @@ impl BackupFilter {
     fn begin_snapshot(&self, part: &[u8], out: &mut Vec<u8>) -> Result<OpenSnapshot, EngineError> {
         let mut verifier = Verifier::new(&self.path, self.offset);
         verifier.verify_part(part, &mut |_| true)?;
-        let (header, ..) = Header::decode(part, &self.path)?;
+        let header = Header::decode(part, &self.path)?.header;
         Ok(OpenSnapshot {
             verifier,
             rows: RowFilter::new(self.range.clone(), header.is_incremental()),

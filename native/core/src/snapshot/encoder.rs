@@ -5,7 +5,7 @@ use super::compress::compress;
 use super::format::{
     CHUNK_BYTES_MAX, CHUNK_HEADER_BYTES, CHUNK_TARGET_BYTES, ChunkHeader, Summary, Trailer,
 };
-use super::header::{CONF_BYTES_MAX, Header};
+use super::header::{CONF_BYTES_MAX, HEADER_SUFFIX_BYTES, Header};
 use super::rows::{push_row, row_bytes};
 use crate::bytes::u32_at;
 
@@ -32,7 +32,7 @@ impl Encoder {
         let encoded = header.encode();
         let mut trailer = Trailer::default();
         // The header ends with its checksum and four zero bytes.
-        trailer.add_part(u32_at(&encoded, encoded.len() - 8));
+        trailer.add_part(u32_at(&encoded, encoded.len() - HEADER_SUFFIX_BYTES));
         out.extend_from_slice(&encoded);
         Ok(Encoder {
             raw_rows: Vec::with_capacity(CHUNK_TARGET_BYTES),

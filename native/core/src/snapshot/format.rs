@@ -29,6 +29,11 @@ pub const PART_BYTES_MAX: usize = CHUNK_HEADER_BYTES + CHUNK_BYTES_READ_MAX;
 pub const CHUNK_HEADER_BYTES: usize = 32;
 pub const TRAILER_BYTES: usize = 40;
 
+// The offsets of the fields at which other modules report errors.
+pub(super) const SEQUENCE_OFFSET: usize = 4;
+pub(super) const COMPRESSION_OFFSET: usize = 8;
+pub(super) const CHUNK_COUNT_OFFSET: usize = 8;
+
 const CHUNK_MAGIC: [u8; 4] = *b"eCHK";
 const TRAILER_MAGIC: [u8; 8] = *b"eSNPTAIL";
 
@@ -68,8 +73,8 @@ impl ChunkHeader {
             "the buffer must have the exact size of the chunk"
         );
         part[0..4].copy_from_slice(&CHUNK_MAGIC);
-        put_u32(part, 4, self.sequence);
-        put_u32(part, 8, self.compression);
+        put_u32(part, SEQUENCE_OFFSET, self.sequence);
+        put_u32(part, COMPRESSION_OFFSET, self.compression);
         put_u32(part, 12, self.rows);
         put_u32(part, 16, self.raw_length);
         put_u32(part, 20, self.stored_length);
@@ -89,8 +94,8 @@ impl ChunkHeader {
             return Err((0, "wrong chunk magic number"));
         }
         let header = ChunkHeader {
-            sequence: u32_at(bytes, 4),
-            compression: u32_at(bytes, 8),
+            sequence: u32_at(bytes, SEQUENCE_OFFSET),
+            compression: u32_at(bytes, COMPRESSION_OFFSET),
             rows: u32_at(bytes, 12),
             raw_length: u32_at(bytes, 16),
             stored_length: u32_at(bytes, 20),
@@ -161,7 +166,7 @@ impl Trailer {
     pub fn encode(&self) -> [u8; TRAILER_BYTES] {
         let mut out = [0; TRAILER_BYTES];
         out[0..8].copy_from_slice(&TRAILER_MAGIC);
-        put_u32(&mut out, 8, self.summary.chunks);
+        put_u32(&mut out, CHUNK_COUNT_OFFSET, self.summary.chunks);
         put_u64(&mut out, 16, self.summary.rows);
         put_u64(&mut out, 24, self.summary.raw_bytes);
         put_u32(&mut out, 32, self.combined_checksum);
@@ -185,7 +190,7 @@ impl Trailer {
         }
         Ok(Trailer {
             summary: Summary {
-                chunks: u32_at(bytes, 8),
+                chunks: u32_at(bytes, CHUNK_COUNT_OFFSET),
                 rows: u64_at(bytes, 16),
                 raw_bytes: u64_at(bytes, 24),
             },

@@ -29,7 +29,8 @@ pub use format::{
     snapshot_name,
 };
 pub use header::{
-    CONF_BYTES_MAX, HEADER_BYTES_MIN, Header, Origin, SnapshotId, SnapshotKind, VERSION, part_bytes,
+    CONF_BYTES_MAX, DecodedHeader, HEADER_BYTES_MIN, Header, Origin, SnapshotId, SnapshotKind,
+    VERSION, part_bytes,
 };
 pub use reader::Reader;
 pub use rows::{Row, Rows};
@@ -40,5 +41,4 @@ pub use writer::Writer;
 #[doc(hidden)]
 pub mod internals {
     pub use super::format::{CHUNK_HEADER_BYTES, chunk_checksum, is_trailer};
-    pub use super::header::part_bytes;
 }

@@ -4,7 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::SnapshotError;
-use super::format::{CHUNK_HEADER_BYTES, ChunkHeader, Summary, TRAILER_BYTES, Trailer, is_trailer};
+use super::format::{
+    CHUNK_COUNT_OFFSET, CHUNK_HEADER_BYTES, ChunkHeader, SEQUENCE_OFFSET, Summary, TRAILER_BYTES,
+    Trailer, is_trailer,
+};
 use super::header::{HEADER_BYTES_MIN, Header, header_length};
 use super::rows::{Row, Rows};
 use super::verify::Verifier;
@@ -51,17 +54,14 @@ impl Reader {
             path,
             file_length,
         };
-        let header = scanner.read_header(from)?;
-        let mut end = from + header.len() as u64;
-        let decoded = Header::decode(&header, path).map_err(|error| error.offset_by(from));
-        // The third value is the header's checksum.
-        let (header, raw_bytes_max, _) = decoded?;
+        let encoded = scanner.read_header(from)?;
+        let decoded = Header::decode(&encoded, path).map_err(|error| error.offset_by(from))?;
+        let mut end = from + encoded.len() as u64;
         let mut offsets = vec![from];
         let summary = loop {
+            let earlier_chunks = offsets.len() as u32 - 1; // the first offset is the header's
             offsets.push(end);
-            // `offsets` now holds the header's offset, one offset per earlier chunk, and `end`.
-            // Subtracting 2 thus gives the number of earlier chunks.
-            match scanner.part_at(end, offsets.len() as u32 - 2, raw_bytes_max)? {
+            match scanner.part_at(end, earlier_chunks, decoded.chunk_bytes_max)? {
                 ScannedPart::Chunk(bytes) => end += bytes,
                 ScannedPart::Trailer(trailer) => break trailer.summary,
             }
@@ -70,7 +70,7 @@ impl Reader {
         Ok(Reader {
             file: file.clone(),
             path: path.to_path_buf(),
-            header,
+            header: decoded.header,
             summary,
             offsets,
             verifier: Verifier::new(path, from),
@@ -223,14 +223,14 @@ impl PartScanner<'_> {
             let trailer = Trailer::decode(&prefix).map_err(damaged)?;
             if trailer.summary.chunks != sequence {
                 let reason = "the trailer's chunk count does not match the file";
-                return Err(damaged((8, reason)));
+                return Err(damaged((CHUNK_COUNT_OFFSET, reason)));
             }
             return Ok(ScannedPart::Trailer(trailer));
         }
         let chunk = ChunkHeader::decode(&prefix, raw_bytes_max).map_err(damaged)?;
         let bytes = chunk.part_bytes() as u64;
         if chunk.sequence != sequence {
-            return Err(damaged((4, "a chunk is out of sequence")));
+            return Err(damaged((SEQUENCE_OFFSET, "a chunk is out of sequence")));
         }
         if offset + bytes > self.file_length {
             return Err(damaged((CHUNK_HEADER_BYTES, "a chunk is truncated")));

@@ -16,7 +16,10 @@ use std::path::{Path, PathBuf};
 
 use super::SnapshotError;
 use super::compress::decompress;
-use super::format::{CHUNK_HEADER_BYTES, ChunkHeader, FormatError, Trailer, is_trailer};
+use super::format::{
+    CHUNK_COUNT_OFFSET, CHUNK_HEADER_BYTES, COMPRESSION_OFFSET, ChunkHeader, FormatError,
+    SEQUENCE_OFFSET, Trailer, is_trailer,
+};
 use super::header::Header;
 use super::rows::{Row, Rows};
 
@@ -65,10 +68,10 @@ impl Verifier {
         is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
     ) -> Result<(), SnapshotError> {
         let Some(raw_bytes_max) = self.raw_bytes_max else {
-            let (_, raw_bytes_max, checksum) =
+            let decoded =
                 Header::decode(part, &self.file).map_err(|error| error.offset_by(self.offset))?;
-            self.expected_trailer.add_part(checksum);
-            self.raw_bytes_max = Some(raw_bytes_max);
+            self.expected_trailer.add_part(decoded.checksum);
+            self.raw_bytes_max = Some(decoded.chunk_bytes_max);
             self.offset += part.len() as u64;
             return Ok(());
         };
@@ -93,7 +96,7 @@ impl Verifier {
     ) -> Result<(), FormatError> {
         let (chunk_header, checksum) = ChunkHeader::decode_verified(part, raw_bytes_max)?;
         if chunk_header.sequence != self.expected_trailer.summary.chunks {
-            return Err((4, "a chunk is out of sequence"));
+            return Err((SEQUENCE_OFFSET, "a chunk is out of sequence"));
         }
         let ChunkHeader {
             compression, rows, ..
@@ -101,7 +104,7 @@ impl Verifier {
         let stored = &part[CHUNK_HEADER_BYTES..][..chunk_header.stored_length as usize];
         let raw_length = chunk_header.raw_length as usize;
         if rows == 0 || !decompress(compression, stored, raw_length, &mut self.raw_rows) {
-            return Err((8, "a chunk cannot be decompressed"));
+            return Err((COMPRESSION_OFFSET, "a chunk cannot be decompressed"));
         }
         let last_key = check_rows(&self.raw_rows, rows, &self.last_key, is_valid_row)?;
         self.last_key.clear();
@@ -112,7 +115,7 @@ impl Verifier {
 
     fn verify_trailer(&mut self, part: &[u8]) -> Result<(), FormatError> {
         if Trailer::decode(part)? != self.expected_trailer {
-            return Err((8, "the trailer does not match the chunks"));
+            return Err((CHUNK_COUNT_OFFSET, "the trailer does not match the chunks"));
         }
         self.complete = true;
         Ok(())

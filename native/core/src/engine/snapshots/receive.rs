@@ -53,7 +53,8 @@ impl Receivers {
         // Transfers that together do not fit would all fail, after filling the disk.
         let expected: u64 = self.0.values().map(Transfer::remaining_bytes).sum();
         let bytes = announcement.bytes.saturating_add(expected);
-        // `DiskFull` can make the node discard its store, so it is not for space that may return.
+        // `DiskFull` can make the node discard its store, so it is not reported while other
+        // transfers occupy space that they may free again.
         check_space(lifecycle, group, bytes).map_err(|error| match is_space_shared {
             true => busy_error("another snapshot transfer uses the free disk space; retry later"),
             false => error,
@@ -69,7 +70,7 @@ impl Receivers {
     }
 
     /// Verifies and stores the next part. Returns the encoded header if the snapshot is now
-    /// complete, and otherwise nothing. An error ends the transfer.
+    /// complete, and otherwise no bytes. An error ends the transfer.
     pub fn receive_part(
         &mut self,
         lifecycle: &ReplicaLifecycle,
@@ -122,7 +123,7 @@ impl Transfer {
         self.verifier
             .verify_part(part, &mut row_check(lifecycle, group))?;
         let Some((_, encoded_header)) = &self.header else {
-            let (header, ..) = Header::decode(part, Path::new(SOURCE_NAME))?;
+            let header = Header::decode(part, Path::new(SOURCE_NAME))?.header;
             self.check_header(&header, group, lifecycle.bootstrap_id)?;
             self.header = Some((header, part.to_vec()));
             return Ok(Vec::new());
@@ -130,7 +131,8 @@ impl Transfer {
         if self.verifier.is_complete() {
             return Ok(encoded_header.clone());
         }
-        // The announced size is only an estimate, and other writes use the disk meanwhile.
+        // The announced size is only an estimate, and other writes use the disk meanwhile. So
+        // check for the space of one chunk, or of the whole snapshot so far if that is smaller.
         let received_bytes = self.verifier.offset();
         check_space(
             lifecycle,
@@ -166,8 +168,8 @@ impl Transfer {
     }
 }
 
-/// The old and the new state exist together until the install. A new replica's rows replace
-/// nothing.
+/// Checks that the disk has space for `bytes` of received rows. An existing replica needs the space
+/// only until the install frees its old state, but a new replica keeps it.
 fn check_space(lifecycle: &ReplicaLifecycle, group: u32, bytes: u64) -> Result<(), EngineError> {
     let is_new_replica = lifecycle.store.get().applied(group).index == 0;
     let lasting_bytes = if is_new_replica { bytes } else { 0 };
@@ -176,10 +178,13 @@ fn check_space(lifecycle: &ReplicaLifecycle, group: u32, bytes: u64) -> Result<(
 
 /// Returns the check that each received row must pass.
 ///
-/// SAFETY: a leader may lack committed entries, and may have compacted the log that shows it.
-/// Claim:   its snapshot does not replace those entries, unless 256 terms have passed.
+/// SAFETY: a leader may lack entries that this replica has committed, and may have compacted the
+/// part of its log that would reveal the conflict.
+/// Claim:   the leader's snapshot does not replace the committed entries.
 /// Why:     the snapshot has a row for the term that began in their place. That row fails this
 ///          check, so the snapshot is never complete, and the recorded conflict stops the replica.
+/// Assumes: fewer than 256 terms have passed since, so that the row has not been overwritten
+///          (`store/apply/term_history.rs`).
 /// Tested:  test/sim/scenarios/store-damage.test.ts
 fn row_check(lifecycle: &ReplicaLifecycle, group: u32) -> impl FnMut((&[u8], &[u8])) -> bool {
     let applied = lifecycle.store.get().applied(group);
