@@ -10,6 +10,7 @@
 //!          replace the data (ts/multiraft/damage/store-repair.ts).
 //! Tested:  test/sim/scenarios/store-damage.test.ts, with a power loss after each step.
 
+use super::export::HASH_MULTIPLIER;
 use super::receive::Receivers;
 use super::task::{ReplicaLifecycle, StepOutcome};
 use crate::engine::damage::DamageRecord;
@@ -83,8 +84,8 @@ fn step(
                 "a discard must be recorded before any file is deleted"
             );
             Store::destroy(&slot.files.path, &slot.files.options)?;
-            // The ids and tokens that the old store has issued must not match those of this one.
-            let salt = u64::from(damage.version()).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+            // With another seed, the new store issues no id or token that the old store has issued.
+            let salt = u64::from(damage.version()).wrapping_mul(HASH_MULTIPLIER);
             let store = slot.files.open(|options| options.random_seed ^= salt)?;
             store.mark_discarded(&damage.record().missing);
             DiscardTask::Attach(Box::new(store))

@@ -18,6 +18,10 @@ use crate::engine::store_slot::StoreSlot;
 use crate::snapshot::{Header, SnapshotId, SnapshotKind};
 use crate::store::{Export, KeyRange};
 
+/// The multiplier of Fibonacci hashing, 2^64 divided by the golden ratio. It spreads a small number
+/// over all 64 bits.
+pub(super) const HASH_MULTIPLIER: u64 = 0x9E37_79B9_7F4A_7C15;
+
 pub(crate) struct Exporter {
     pub store: Arc<StoreSlot>,
     pub groups: Arc<Groups>,
@@ -87,7 +91,7 @@ impl Exporter {
     /// Generates an id that is unique across nodes, restarts and snapshots. `mix` is a
     /// multiplicative hash.
     fn generate_id(&self, index: u64) -> SnapshotId {
-        let mix = |number: u64| number.wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(29);
+        let mix = |number: u64| number.wrapping_mul(HASH_MULTIPLIER).rotate_left(29);
         let first = self.id_seed[0] ^ mix(self.directory_id ^ mix(index));
         let second = self.id_seed[1] ^ mix(first ^ mix(self.started_count));
         let mut id = [0; 16];

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::task::busy_error;
-use crate::bytes::u64_at;
+use crate::bytes::split_u64;
 use crate::engine::completions::CompletionQueues;
 use crate::engine::error::{EngineError, ErrorCode};
 use crate::snapshot::{Encoder, Header, Origin, SnapshotKind};
@@ -23,6 +23,11 @@ use crate::store::{Export, IncrementExport, Predecessor, probe_for_backup};
 /// The most open streams for backups. Each one keeps RocksDB from discarding overwritten data. The
 /// Raft layer limits the streams for replicas.
 const BACKUP_STREAMS_MAX: usize = 8;
+
+// The first byte of an encoded `StreamContent`.
+const KIND_FULL: u8 = 1;
+const KIND_INCREMENTAL: u8 = 2;
+const KIND_POSITION: u8 = 3;
 
 /// What a stream reads from a group. `time_ms` is the Unix time that the backup records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,17 +50,17 @@ impl StreamContent {
     pub fn decode(bytes: &[u8]) -> Result<StreamContent, EngineError> {
         let content = match bytes {
             [] => Some(StreamContent::Snapshot),
-            [1, rest @ ..] if rest.len() == 24 => Some(StreamContent::FullBackup {
-                time_ms: u64_at(rest, 0),
-                origin: Origin::decode(&rest[8..]),
+            [KIND_FULL, rest @ ..] => split_u64(rest)
+                .filter(|(_, origin)| origin.len() == Origin::BYTES)
+                .map(|(time_ms, origin)| StreamContent::FullBackup {
+                    time_ms,
+                    origin: Origin::decode(origin),
+                }),
+            [KIND_INCREMENTAL, rest @ ..] => split_u64(rest).and_then(|(time_ms, since)| {
+                let since = Predecessor::decode(since)?;
+                Some(StreamContent::IncrementalBackup { time_ms, since })
             }),
-            [2, rest @ ..] => rest.get(8..).and_then(Predecessor::decode).map(|since| {
-                StreamContent::IncrementalBackup {
-                    time_ms: u64_at(rest, 0),
-                    since,
-                }
-            }),
-            [3] => Some(StreamContent::Position),
+            [KIND_POSITION] => Some(StreamContent::Position),
             _ => None,
         };
         content.ok_or_else(|| {
@@ -92,22 +97,29 @@ fn begin(
             },
         ),
         StreamContent::Position => {
-            let probe = probe_for_backup(&export.into_snapshot())?;
-            let at = probe.position;
-            out.extend(header.cluster_id.unwrap_or_default());
-            let numbers = [
-                at.index,
-                at.change_log,
-                at.idempotency_queue,
-                probe.users_revision,
-            ];
-            out.extend(numbers.map(u64::to_le_bytes).concat());
-            out.extend([probe.is_recording, probe.has_pending_rows].map(u8::from));
+            write_position(&header, export, out)?;
             return Ok(NextPart::End);
         }
     };
     let encoder = Encoder::begin(&Header { kind, ..header }, out)?;
     Ok(NextPart::Chunk(rows, encoder))
+}
+
+/// Appends the only part of a `StreamContent::Position` stream. `decodePositionReply` in
+/// ts/backup/proto/content.ts reads it.
+fn write_position(header: &Header, export: Export, out: &mut Vec<u8>) -> Result<(), EngineError> {
+    let probe = probe_for_backup(&export.into_snapshot())?;
+    let at = probe.position;
+    out.extend(header.cluster_id.unwrap_or_default());
+    let numbers = [
+        at.index,
+        at.change_log,
+        at.idempotency_queue,
+        probe.users_revision,
+    ];
+    out.extend(numbers.map(u64::to_le_bytes).concat());
+    out.extend([probe.is_recording, probe.has_pending_rows].map(u8::from));
+    Ok(())
 }
 
 /// The next part of a stream.

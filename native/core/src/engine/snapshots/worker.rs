@@ -32,7 +32,7 @@ const BACKOFF_MAX: Duration = Duration::from_millis(500);
 const THROTTLE_MAX: Duration = Duration::from_millis(50);
 /// At a full compaction backlog, the pause after a received part is this many times as long.
 const BACKLOG_FACTOR_MAX: f64 = 1024.0;
-/// Limits that pause, because the sender waits for an acknowledgement, and other jobs wait too.
+/// Limits the pause after a received part, during which its sender and all other jobs wait.
 const BACKLOG_PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// No archive is started while the snapshot thread has this many tasks, because each archive's
@@ -328,7 +328,7 @@ impl SnapshotWorker {
         out: &mut Vec<u8>,
     ) -> Result<(), EngineError> {
         let id = self.open_stream(group, None, /* backup */ None, completions)?;
-        out.extend(u64::from(id).to_le_bytes());
+        out.extend([id, /* padding */ 0].map(u32::to_le_bytes).as_flattened());
         out.extend(self.exporter.estimate_bytes(group).to_le_bytes());
         self.streams.read_next(id, out)
     }
