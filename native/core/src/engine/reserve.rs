@@ -40,15 +40,21 @@ pub(super) const RESERVE_FILE_BASE_BYTES: u64 = 1024 * 1024;
 const SMALLEST_ATTEMPT_BYTES: u64 = 64 * 1024;
 /// The reserve file grows in steps of this size, and stays one step ahead of its need.
 const GROWTH_STEP_BYTES: u64 = 4 * MIB;
-/// A smaller snapshot needs no room, so that a group can regain the quorum for its deletions.
+/// A snapshot below this size needs no room, so that a group can regain a quorum to delete keys.
 const SMALL_SNAPSHOT_BYTES: u64 = 64 * 1024;
-/// A probe for a quota tries to allocate as much as the data directory uses, within these bounds.
+/// A *probe* finds a disk quota, which the reported free space omits, by briefly extending the
+/// reserve file. It tries to allocate as much as the data directory uses, within these bounds.
 const PROBE_BYTES_MIN: u64 = 256 * MIB;
 const PROBE_BYTES_MAX: u64 = 2048 * MIB;
 /// While no quota is known, the data directory grows by at least this much between two probes.
 const PROBE_STEP_BYTES_MIN: u64 = 16 * MIB;
 /// How often a node without room measures its quota again, because it may have been raised.
 const PROBE_INTERVAL_MS: u64 = 5_000;
+/// The reserve file holds at most this much space for a compaction.
+const SMALL_COMPACTION_BYTES_MAX: u64 = 32 * MIB;
+/// A node without room regains it only above `1 / RESUME_MARGIN_DIVISOR` of the reserve, so that
+/// writes do not stop and resume with each flush.
+const RESUME_MARGIN_DIVISOR: u64 = 32;
 
 /// The size of the data directory and the time, when `DiskSpace::probe_quota` last ran.
 #[derive(Default)]
@@ -66,7 +72,7 @@ pub(crate) struct Budget {
     pub reserve_left_bytes: u64,
     /// True once half of the reserve is used.
     pub is_reserve_low: bool,
-    /// See `Space::file_bytes_max`.
+    /// The size limit of RocksDB's table files on this disk.
     pub file_bytes_max: u64,
     free_bytes: u64,
     unflushed_bytes: u64,
@@ -79,8 +85,7 @@ pub(crate) struct DiskSpace {
     subscribers: Arc<Subscribers>,
     is_in_memory: bool,
     quota: Quota,
-    /// The current size of the reserve file.
-    file_bytes: AtomicU64,
+    reserve_file_bytes: AtomicU64,
     /// The store's size on disk at the last maintenance run.
     pub store_bytes: AtomicU64,
     /// Tracked only while `is_nearly_full`.
@@ -104,7 +109,7 @@ impl DiskSpace {
         subscribers: Arc<Subscribers>,
         is_in_memory: bool,
         quota: Quota,
-        file_bytes: u64,
+        reserve_file_bytes: u64,
         store_bytes: u64,
     ) -> Self {
         let disk_space = Self {
@@ -113,7 +118,7 @@ impl DiskSpace {
             subscribers,
             is_in_memory,
             quota,
-            file_bytes: AtomicU64::new(file_bytes),
+            reserve_file_bytes: AtomicU64::new(reserve_file_bytes),
             store_bytes: AtomicU64::new(store_bytes),
             compaction_space: Default::default(),
             budget: Default::default(),
@@ -168,28 +173,25 @@ impl DiskSpace {
         }
     }
 
-    /// Looks ahead for a quota as the data directory grows, so that one is found while a reserve is
-    /// still left. Must not run during a flush, from which it could take the last space.
+    /// Probes for a quota if that is due. Must not run during a flush, from which the probe could
+    /// take the last free space.
     pub fn probe_quota(&self, last: &mut LastProbe, at_ms: u64) {
         let log = self.wal.progress();
-        let budget = self.budget();
-        let used_bytes =
-            self.store_bytes.load(Ordering::Relaxed) + log.bytes + 2 * budget.unflushed_bytes;
-        let bytes = used_bytes.clamp(PROBE_BYTES_MIN, PROBE_BYTES_MAX);
+        // Unflushed data counts twice, which errs towards a larger and earlier probe.
+        let pending_bytes = 2 * self.budget().unflushed_bytes;
+        let used_bytes = self.store_bytes.load(Ordering::Relaxed) + log.bytes + pending_bytes;
         let was_known = self.quota.is_known();
-        let is_compacting = self.compaction_space.lock().is_running;
-        let has_failed = log.disk_full || self.is_full();
-        let step_bytes = (used_bytes.min(bytes) / 2).max(PROBE_STEP_BYTES_MIN);
-        let is_due = match was_known {
+        let is_full = log.disk_full || self.is_full();
+        let is_due = if was_known {
             // A probe that reaches the quota can fail concurrent writes, so it needs a reason.
-            true => {
-                (has_failed
-                    || !self.has_room()
-                    || self.was_snapshot_refused.load(Ordering::Relaxed))
-                    && !is_compacting
-                    && at_ms >= last.at_ms + PROBE_INTERVAL_MS
-            }
-            false => has_failed || used_bytes > last.used_bytes + step_bytes,
+            let needs_space =
+                is_full || !self.has_room() || self.was_snapshot_refused.load(Ordering::Relaxed);
+            let is_compacting = self.compaction_space.lock().is_running;
+            needs_space && !is_compacting && at_ms >= last.at_ms + PROBE_INTERVAL_MS
+        } else {
+            // Probe as the directory grows, to find a quota while there is space for a reserve.
+            let step_bytes = (used_bytes.min(PROBE_BYTES_MAX) / 2).max(PROBE_STEP_BYTES_MIN);
+            is_full || used_bytes > last.used_bytes + step_bytes
         };
         if self.is_in_memory || !is_due {
             return;
@@ -198,7 +200,10 @@ impl DiskSpace {
         *last = LastProbe { used_bytes, at_ms };
         let dir = self.dir.path();
         let open = |mode| self.dir.fs().open(&dir.join(RESERVE_FILE), mode);
-        let bytes = bytes.min(Space::of(dir).free_bytes / 4);
+        // A quarter of the free space cannot fill the disk, so only a quota makes the probe fail.
+        let bytes = used_bytes
+            .clamp(PROBE_BYTES_MIN, PROBE_BYTES_MAX)
+            .min(Space::of(dir).free_bytes / 4);
         let file = open(OpenMode::Write).or_else(|_| open(OpenMode::Create));
         // After an error, the next probe tries again.
         let _ = file.and_then(|file| self.quota.probe(dir, &*file, bytes));
@@ -210,18 +215,19 @@ impl DiskSpace {
     /// Updates the budget. Returns true if the reserve file may have to be released or grown.
     pub fn measure(&self, unflushed_bytes: u64) -> bool {
         let space = self.space();
-        let file_bytes = self.file_bytes.load(Ordering::Relaxed);
+        let reserve_file_bytes = self.reserve_file_bytes.load(Ordering::Relaxed);
         let free_bytes = space.free_bytes.min(Space::UNLIMITED.free_bytes);
         let reserve_bytes =
             reserve_for(space.total_bytes, self.store_bytes.load(Ordering::Relaxed));
-        // A running compaction uses the reserve, not the room. A backlog may need more than that.
+        // More than the reserve is kept if the next compaction would not leave a third of it. The
+        // output of a running compaction counts against the kept space, not against the room.
         let compaction = *self.compaction_space.lock();
         let kept_bytes = reserve_bytes.max(compaction.needed_bytes + reserve_bytes / 3);
-        let usable_bytes = (free_bytes + file_bytes + compaction.used_bytes.min(kept_bytes))
-            .saturating_sub(unflushed_bytes);
+        let usable_bytes =
+            (free_bytes + reserve_file_bytes + compaction.used_bytes.min(kept_bytes))
+                .saturating_sub(unflushed_bytes);
         let room_bytes = usable_bytes.saturating_sub(kept_bytes);
-        // The margin keeps writes from stopping and resuming with each flush.
-        let has_room = self.has_room() || room_bytes > reserve_bytes / 32;
+        let has_room = self.has_room() || room_bytes > reserve_bytes / RESUME_MARGIN_DIVISOR;
         *self.budget.lock() = Budget {
             reserve_bytes,
             room_bytes: if has_room { room_bytes } else { 0 },
@@ -231,14 +237,16 @@ impl DiskSpace {
             free_bytes,
             unflushed_bytes,
         };
-        // Keeps the WAL's preallocated files from taking much of a small or nearly full disk.
+        // The WAL preallocates its segments, which must not take much of a small or nearly full
+        // disk. Limit each to four table files, and to an eighth of the free space.
         self.wal
             .limit_segments((4 * space.file_bytes_max()).min(free_bytes / 8));
-        !self.has_room() || file_bytes < self.file_target_bytes()
+        !self.has_room() || reserve_file_bytes < self.file_target_bytes()
     }
 
-    /// Fails unless `temporary_bytes` leave a quarter of the reserve, and `lasting_bytes` of them
-    /// fit into the room. A snapshot may use the reserve, because it moves a shard off a full disk.
+    /// Checks the space for a snapshot. It occupies `temporary_bytes` at its peak, which must leave
+    /// a quarter of the reserve free, and `lasting_bytes` in the end, which must fit into the room.
+    /// A snapshot may use the reserve temporarily, because it can move a shard off a full disk.
     pub fn check_snapshot(
         &self,
         temporary_bytes: u64,
@@ -262,10 +270,10 @@ impl DiskSpace {
     }
 
     /// Shrinks the reserve file if its space is needed. Returns true if it did, in which case the
-    /// store must be flushed now.
+    /// store must be flushed now. `has_garbage` says that a compaction could free deleted rows.
     pub fn release_file_if_needed(&self, has_garbage: bool) -> bool {
         let is_needed = self.budget().is_reserve_low || has_garbage;
-        let can_shrink = self.file_bytes.load(Ordering::Relaxed) > RESERVE_FILE_BASE_BYTES;
+        let can_shrink = self.reserve_file_bytes.load(Ordering::Relaxed) > RESERVE_FILE_BASE_BYTES;
         let should_release = is_needed && can_shrink && !self.has_room();
         if should_release {
             self.resize_file(RESERVE_FILE_BASE_BYTES); // the next start needs this much
@@ -285,17 +293,19 @@ impl DiskSpace {
         }
     }
 
-    /// Returns false if the file has become smaller than `target`.
+    /// Recreates the reserve file. Returns false if `target` bytes did not fit.
     fn resize_file(&self, target: u64) -> bool {
         let bytes = recreate_reserve_file(self.dir.fs(), self.dir.path(), target);
-        self.file_bytes.store(bytes, Ordering::Relaxed);
+        self.reserve_file_bytes.store(bytes, Ordering::Relaxed);
         bytes == target
     }
 
-    /// The reserve file holds the space for a flush, or for a small compaction if that is more.
+    /// The reserve file holds the space for a flush or for compacting an eighth of the store,
+    /// whichever is more, but at most a quarter of the reserve.
     fn file_target_bytes(&self) -> u64 {
         let budget = self.budget();
-        let compaction_bytes = (self.store_bytes.load(Ordering::Relaxed) / 8).min(32 * MIB);
+        let compaction_bytes =
+            (self.store_bytes.load(Ordering::Relaxed) / 8).min(SMALL_COMPACTION_BYTES_MAX);
         let bytes = budget.unflushed_bytes.max(compaction_bytes);
         if bytes < RESERVE_FILE_BASE_BYTES || self.is_in_memory {
             return RESERVE_FILE_BASE_BYTES;
