@@ -5,7 +5,7 @@
 //! engine        one data directory: identity, lock, WAL, store, threads, completion queues
 //! ├── wal       the write-ahead log: group commit, recovery, reads
 //! ├── store     the state machine on RocksDB: command execution, sessions, reads
-//! ├── snapshot  Raft snapshot files: creating, verifying and receiving them
+//! ├── snapshot  the format of snapshots and backups: encoding, reading and verifying it
 //! ├── command   client requests, which are validated before they are proposed
 //! ├── record    the encoding of one log entry, used on disk, on the wire and in apply
 //! ├── sys       a file system abstraction for fault injection

@@ -71,7 +71,8 @@ impl StoreFiles {
         damage.update(|record| {
             store.mark_discarded(&record.missing);
             record.missing.retain(|group| store.is_discarded(*group));
-            // A group that lacks the effects of acknowledged entries tries to apply them again.
+            // `stopped` has the last index of each group whose effects a client may have seen. A
+            // group that the restart has put behind that index tries to apply its entries again.
             let stopped = &mut record.stopped;
             stopped.retain(|group, index| store.applied(*group).index >= *index);
         });
@@ -79,8 +80,9 @@ impl StoreFiles {
         Ok(store)
     }
 
-    /// Completes an interrupted discard. A store that is still damaged is opened without
-    /// compactions, which would make it read-only. Otherwise its damage is forgotten.
+    /// Opens the store, after completing an interrupted discard. A store that is still damaged is
+    /// opened without compactions, because a compaction that meets the damage makes RocksDB
+    /// read-only. For any other store, the recorded damage is cleared.
     fn open_and_verify(&self, damage: &DamageFile) -> Result<Store, StoreError> {
         if damage.record().is_discarding {
             Store::destroy(&self.path, &self.options)?;

@@ -6,8 +6,8 @@
 //! | crc32c | length | revision | table … |
 //! ```
 //! Little-endian; the checksum covers the directory id and the rest of the record. The file has two
-//! copies of the record, `SLOT_BYTES` apart. They are written and synced in turn, so a crash leaves
-//! one intact.
+//! *slots*, each with a copy of the record. They are written and synced in turn, so a crash leaves
+//! one copy intact.
 
 use std::io::{self, IoSlice};
 
@@ -60,14 +60,15 @@ pub(crate) struct UsersFile {
     directory_id: u64,
     /// The table that the file had at the start, and then the last one that was synced.
     pub saved: Mutex<Option<SavedUsers>>,
+    /// The table that `write_pending` has yet to make durable.
     pending: Mutex<Option<SavedUsers>>,
     /// The slot to write next. The other one has the newest intact record.
     next_slot: Mutex<usize>,
 }
 
 impl UsersFile {
-    /// A file that is damaged, or left over from another directory, yields a table of no bytes,
-    /// which the caller can tell from having no file. Also writes the table again.
+    /// Reads the newest intact record, and rewrites both slots with it. `saved` is `None` if there
+    /// is no file, and has an empty `table` if the file is damaged or is from another directory.
     pub fn load(dir: DataDir, directory_id: u64) -> Result<UsersFile, EngineError> {
         let path = dir.path().join(USERS_FILE);
         let bytes = unless_missing(&path, sys::read_file(dir.fs(), &path))?;
@@ -134,6 +135,6 @@ impl UsersFile {
             file.sync()?;
             *slot = 1 - *slot;
         }
-        fs.sync_dir(self.dir.path()) // in case that failed when the file was created
+        fs.sync_dir(self.dir.path()) // this sync may have failed when the file was created
     }
 }

@@ -7,7 +7,7 @@
 //! task      what those tasks use and report
 //! export    pins a group's state, and builds the snapshot's header
 //! stream    encodes that state for another replica or a backup, without a file
-//! archive   writes it to a file for the operator
+//! archive   writes that state to a file for the operator
 //! receive   writes a peer's snapshot into a staged state, one part at a time
 //! install   replaces a group's state and log with a snapshot
 //! backup    checks that a set of snapshots covers all keys

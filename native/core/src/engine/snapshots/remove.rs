@@ -98,7 +98,8 @@ pub(super) fn advance_removal(
             }
             lifecycle.groups.remove(group);
             lifecycle.apply_queue.remove_group(group);
-            // Requested only because maintenance also deletes the group's rows.
+            // No log is left to compact, but the request also makes the maintenance thread delete
+            // the group's rows.
             lifecycle.maintenance.request_compaction(group);
             return Ok(None);
         }

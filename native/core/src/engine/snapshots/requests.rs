@@ -77,7 +77,8 @@ impl SnapshotRequest {
             SnapshotRequest::ReadStream { .. } => CHUNK_TARGET_BYTES,
             _ => 0,
         };
-        // Backups count as replication too. They have few streams, and one read per stream.
+        // Backups share the limit on pending requests with replication. They cannot exhaust it,
+        // because they have few streams, with one pending read each.
         if let Some(responder) = completions.admit(tag, reserved_bytes, Purpose::Replication) {
             jobs.push(Job::Request(self, responder));
         }
