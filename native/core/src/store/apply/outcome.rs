@@ -11,6 +11,33 @@ const VALUE_TYPE_SHIFT: u8 = 1;
 const WATCHED_KEY_CHANGED: u8 = 1 << 4;
 const FLUSHED: u8 = 1 << 5;
 
+/// The values of `CommandResult.tag`.
+#[derive(Clone, Copy)]
+enum Tag {
+    Done = 0,
+    NoMatch = 1,
+    Length = 2,
+    Counter = 3,
+    Deleted = 4,
+    FencingToken = 5,
+    Previous = 6,
+    ChangeLogEnd = 7,
+    Committed = 8,
+    FailedCondition = 9,
+    ConditionsFailed = 10,
+    Rejected = 11,
+    ConditionRejected = 12,
+    OperationRejected = 13,
+    RedisReplies = 14,
+    RedisRolledBack = 15,
+    RedisPostponed = 16,
+    RedisScriptMissing = 17,
+    RedisIncomplete = 18,
+    ReadSet = 19,
+    WriteSetChunk = 20,
+    Resolved = 21,
+}
+
 /// Why a command changed nothing. The numbers are part of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::store) enum Rejection {
@@ -92,13 +119,13 @@ impl RedisOutcome {
     }
 
     /// Returns the tag and the value.
-    fn fields(&self) -> (u8, Option<&[u8]>) {
+    fn fields(&self) -> (Tag, Option<&[u8]>) {
         match self {
-            RedisOutcome::Replies { replies, .. } => (14, Some(replies)),
-            RedisOutcome::RolledBack { error } => (15, Some(error.as_bytes())),
-            RedisOutcome::Postponed => (16, None),
-            RedisOutcome::ScriptMissing => (17, None),
-            RedisOutcome::Incomplete { report } => (18, Some(report)),
+            RedisOutcome::Replies { replies, .. } => (Tag::RedisReplies, Some(replies)),
+            RedisOutcome::RolledBack { error } => (Tag::RedisRolledBack, Some(error.as_bytes())),
+            RedisOutcome::Postponed => (Tag::RedisPostponed, None),
+            RedisOutcome::ScriptMissing => (Tag::RedisScriptMissing, None),
+            RedisOutcome::Incomplete { report } => (Tag::RedisIncomplete, Some(report)),
         }
     }
 
@@ -158,7 +185,7 @@ pub(in crate::store) enum Outcome<'v> {
         outcome: RedisOutcome,
         cost: usize,
     },
-    /// The last `fetch_length` bytes are not part of the read set, but the value of a fetch step.
+    /// `bytes` holds a read set, followed by `fetch_length` bytes for the value of a fetch step.
     ReadSet {
         bytes: Vec<u8>,
         key_count: usize,
@@ -204,38 +231,40 @@ impl Outcome<'_> {
         let flags = flags | if is_value_omitted { VALUE_OMITTED } else { 0 };
         let value_length = value.len() as u32;
         let operands = operands.map(u64::cast_signed);
-        CommandResult::new(tag, flags, condition_index, value_length, &operands)
+        CommandResult::new(tag as u8, flags, condition_index, value_length, &operands)
     }
 
     /// Appends `| tag u8 | first operand i64 |`.
     pub fn encode_as_operation_result(&self, out: &mut Vec<u8>) {
         let (tag, [operand, _], _) = self.fields();
-        out.push(tag);
+        out.push(tag as u8);
         out.extend_from_slice(&operand.to_le_bytes());
     }
 
     /// Returns the tag, the operands and the value.
-    fn fields(&self) -> (u8, [u64; 2], &[u8]) {
+    fn fields(&self) -> (Tag, [u64; 2], &[u8]) {
         use Outcome::*;
         match self {
-            Done => (0, [0, 0], &[]),
-            NoMatch => (1, [0, 0], &[]),
-            Length(length) => (2, [*length as u64, 0], &[]),
-            Counter(value) => (3, [value.cast_unsigned(), 0], &[]),
-            Deleted { key_count } => (4, [*key_count as u64, 0], &[]),
-            FencingToken(token) => (5, [*token, 0], &[]),
-            Previous(entry) => entry_fields(6, entry),
+            Done => (Tag::Done, [0, 0], &[]),
+            NoMatch => (Tag::NoMatch, [0, 0], &[]),
+            Length(length) => (Tag::Length, [*length as u64, 0], &[]),
+            Counter(value) => (Tag::Counter, [value.cast_unsigned(), 0], &[]),
+            Deleted { key_count } => (Tag::Deleted, [*key_count as u64, 0], &[]),
+            FencingToken(token) => (Tag::FencingToken, [*token, 0], &[]),
+            Previous(entry) => entry_fields(Tag::Previous, entry),
             ChangeLogEnd {
                 position,
                 group,
                 shard,
-            } => (7, [*position, (*group).into()], shard),
-            Committed { operation_results } => (8, [0, 0], operation_results),
-            FailedCondition { current, .. } => entry_fields(9, current),
-            ConditionsFailed => (10, [0, 0], &[]),
-            Rejected(reason) => (11, [*reason as u64, 0], &[]),
-            ConditionRejected(reason) => (12, [*reason as u64, 0], &[]),
-            OperationRejected { reason, index } => (13, [*reason as u64, *index as u64], &[]),
+            } => (Tag::ChangeLogEnd, [*position, (*group).into()], shard),
+            Committed { operation_results } => (Tag::Committed, [0, 0], operation_results),
+            FailedCondition { current, .. } => entry_fields(Tag::FailedCondition, current),
+            ConditionsFailed => (Tag::ConditionsFailed, [0, 0], &[]),
+            Rejected(reason) => (Tag::Rejected, [*reason as u64, 0], &[]),
+            ConditionRejected(reason) => (Tag::ConditionRejected, [*reason as u64, 0], &[]),
+            OperationRejected { reason, index } => {
+                (Tag::OperationRejected, [*reason as u64, *index as u64], &[])
+            }
             Redis { outcome, cost } => {
                 let (tag, value) = outcome.fields();
                 (tag, [*cost as u64, 0], value.unwrap_or_default())
@@ -244,17 +273,25 @@ impl Outcome<'_> {
                 bytes,
                 key_count,
                 fetch_length,
-            } => (19, [*key_count as u64, *fetch_length as u64], bytes),
+            } => (
+                Tag::ReadSet,
+                [*key_count as u64, *fetch_length as u64],
+                bytes,
+            ),
             WriteSetChunk {
                 bytes,
                 highest_revision,
-            } => (20, [highest_revision.unwrap_or(0), 0], bytes),
-            Resolved { shard_end } => (21, [0, 0], shard_end),
+            } => (
+                Tag::WriteSetChunk,
+                [highest_revision.unwrap_or(0), 0],
+                bytes,
+            ),
+            Resolved { shard_end } => (Tag::Resolved, [0, 0], shard_end),
         }
     }
 }
 
-fn entry_fields<'v>(tag: u8, entry: &Option<Entry<'v>>) -> (u8, [u64; 2], &'v [u8]) {
+fn entry_fields<'v>(tag: Tag, entry: &Option<Entry<'v>>) -> (Tag, [u64; 2], &'v [u8]) {
     entry.map_or((tag, [0, 0], &[]), |Entry { stored, ttl_ms }| {
         let operands = [stored.revision, ttl_ms.unwrap_or(0)];
         (tag, operands, stored.visible_bytes())
