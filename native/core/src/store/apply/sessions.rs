@@ -38,7 +38,8 @@ const SESSION_HEADER_BYTES: usize = 45;
 const APPLIED_BATCH_BYTES: usize = 13;
 
 /// The limit on one row of stored results, which must fit into a snapshot chunk.
-const RESULT_ROW_BYTES_MAX: usize = 1280 * 1024;
+pub(super) const RESULT_ROW_BYTES_MAX: usize = 1280 * 1024;
+/// Results that exceed one row are divided evenly among this many, which fit the largest response.
 const DIVIDED_ROW_COUNT: usize = REDIS_FRAME_BYTES_MAX.div_ceil(RESULT_ROW_BYTES_MAX);
 
 /// Where the results of an applied batch can be found.
@@ -84,7 +85,7 @@ pub(in crate::store) struct AppliedBatch {
     pub location: ResultLocation,
 }
 
-/// Identifies the user who registered a session. `None` for everyone else.
+/// Identifies the user who registered a session. Sessions without a user share the owner `None`.
 type Owner = Option<u64>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -137,7 +138,8 @@ impl Session {
 ///
 /// ```text
 /// 0             1             9          17             25          33      41
-/// | version = 2 | secret hash | sequence | acknowledged | last used | owner | n u32 | n × (first revision u64, count u32, location u8) |
+/// | version = 2 | secret hash | sequence | acknowledged | last used | owner | n u32 |
+/// then n times: | first revision u64 | count u32 | location u8 |
 /// ```
 fn encode_session(out: &mut Vec<u8>, session: &Session) {
     out.clear();
@@ -240,13 +242,13 @@ pub(in crate::store) enum Admission {
 #[derive(Default)]
 pub(in crate::store) struct Sessions {
     /// The table: the sessions as of the last closed apply batch.
-    committed: KeyedHashMap<u64, Session>,
+    table: KeyedHashMap<u64, Session>,
     /// Maps the owner and `last_used` to the id of each session in the table, for eviction.
     by_last_used: BTreeMap<(Owner, u64), u64>,
     /// The sessions that the open apply batch has used.
     staged: Vec<StagedSession>,
     /// Maps a session id to its index in `staged`.
-    by_id: KeyedHashMap<u64, u32>,
+    staged_by_id: KeyedHashMap<u64, u32>,
     /// The number of sessions of each owner that are not evicted. No count is zero.
     live_counts: BTreeMap<Owner, usize>,
     /// The size of the results of the batches in `staged`.
@@ -284,7 +286,7 @@ impl Sessions {
     /// Loads the sessions of the group whose RocksDB keys have the numeric prefix `keyspace`.
     pub fn load(database: &Database, keyspace: u32) -> Result<Sessions, StoreError> {
         let mut rows = database.rows(tagged_row_range(keyspace, SESSION_ROW_TAG));
-        let mut table = Sessions::default();
+        let mut sessions = Sessions::default();
         while let Some((key, value)) = rows.next_row()? {
             // The key consists of the prefix, one tag byte and the 8-byte session id.
             let Some((&id, [])) = key[PREFIX_BYTES + 1..].split_first_chunk::<8>() else {
@@ -293,18 +295,18 @@ impl Sessions {
             let id = u64::from_be_bytes(id);
             let session = decode_session(value)
                 .ok_or_else(|| StoreError::corrupted("a session row has a malformed value"))?;
-            table
+            sessions
                 .by_last_used
                 .insert((session.owner, session.last_used), id);
-            *table.live_counts.entry(session.owner).or_default() += 1;
-            table.committed.insert(id, session);
+            *sessions.live_counts.entry(session.owner).or_default() += 1;
+            sessions.table.insert(id, session);
         }
-        if table.by_last_used.len() != table.committed.len() {
+        if sessions.by_last_used.len() != sessions.table.len() {
             return Err(StoreError::corrupted(
                 "two sessions have the same last-used revision",
             ));
         }
-        Ok(table)
+        Ok(sessions)
     }
 
     /// Returns the number of sessions that are not evicted, including those that are only in the
@@ -325,7 +327,7 @@ impl Sessions {
     /// Reverts all changes since `begin`.
     pub fn undo(&mut self) {
         for session in self.staged.drain(self.undo_log.staged_count..) {
-            self.by_id.remove(&session.id);
+            self.staged_by_id.remove(&session.id);
         }
         for (index, saved) in self.undo_log.saved.drain(..) {
             let session = &mut self.staged[index as usize];
@@ -385,7 +387,7 @@ impl Sessions {
             evicted.push(self.evict(owner));
         }
         *self.live_counts.entry(new.owner).or_default() += 1;
-        let session = self.insert(id);
+        let session = self.stage(id);
         session.owner = new.owner;
         session.secret_hash = hash_secret(new.secret);
         session.last_used = id;
@@ -399,11 +401,11 @@ impl Sessions {
         let oldest_unstaged = self
             .by_last_used
             .range((owner, *cursor)..=(owner, u64::MAX))
-            .find(|(_, id)| !self.by_id.contains_key(id));
+            .find(|(_, id)| !self.staged_by_id.contains_key(id));
         match oldest_unstaged {
             Some((&(_, last_used), &id)) => {
                 *cursor = last_used + 1;
-                self.insert(id).evicted = true;
+                self.stage(id).evicted = true;
                 id
             }
             None => {
@@ -421,9 +423,9 @@ impl Sessions {
     }
 
     /// Stages a copy of the table's session, or a new session if the table has none.
-    fn insert(&mut self, id: u64) -> &mut StagedSession {
-        let in_table = self.committed.get(&id);
-        self.by_id.insert(id, self.staged.len() as u32);
+    fn stage(&mut self, id: u64) -> &mut StagedSession {
+        let in_table = self.table.get(&id);
+        self.staged_by_id.insert(id, self.staged.len() as u32);
         self.staged.push(StagedSession {
             id,
             owner: in_table.and_then(|in_table| in_table.owner),
@@ -441,20 +443,23 @@ impl Sessions {
 
     /// Stages and returns the batch's session. If the session is unknown or the secret is wrong,
     /// changes nothing and returns the rejection.
-    fn stage_session(&mut self, batch: &SessionHeader) -> Result<&mut StagedSession, Admission> {
+    fn authenticate_and_stage(
+        &mut self,
+        batch: &SessionHeader,
+    ) -> Result<&mut StagedSession, Admission> {
         let id = batch.id;
         let secret_hash = hash_secret(batch.secret);
-        if let Some(&index) = self.by_id.get(&id) {
+        if let Some(&index) = self.staged_by_id.get(&id) {
             return match &self.staged[index as usize] {
                 session if session.evicted => Err(Admission::UnknownSession),
                 session if session.secret_hash != secret_hash => Err(Admission::WrongSecret),
                 _ => Ok(self.save_and_get_mut(index)),
             };
         }
-        match self.committed.get(&id) {
+        match self.table.get(&id) {
             None => Err(Admission::UnknownSession),
             Some(in_table) if in_table.secret_hash != secret_hash => Err(Admission::WrongSecret),
-            Some(_) => Ok(self.insert(id)),
+            Some(_) => Ok(self.stage(id)),
         }
     }
 
@@ -479,7 +484,7 @@ impl Sessions {
         first_revision: u64,
         rejection_status: impl FnOnce() -> Option<u8>,
     ) -> (Admission, Option<u64>) {
-        let session = match self.stage_session(batch) {
+        let session = match self.authenticate_and_stage(batch) {
             Ok(session) => session,
             Err(admission) => return (admission, None),
         };
@@ -505,11 +510,11 @@ impl Sessions {
 
     /// Returns the applied, unacknowledged batch that `retry` repeats. Its session must be staged.
     fn original(&self, retry: &SessionHeader) -> AppliedBatch {
-        let staged = &self.staged[self.by_id[&retry.id] as usize];
+        let staged = &self.staged[self.staged_by_id[&retry.id] as usize];
         let later_batches = (staged.sequence - retry.sequence) as usize;
         match staged.added.iter().nth_back(later_batches) {
             Some(original) => *original,
-            None => self.committed[&retry.id].applied_batch(retry.sequence),
+            None => self.table[&retry.id].applied_batch(retry.sequence),
         }
     }
 
@@ -524,7 +529,7 @@ impl Sessions {
         if !batch.has_implied_results {
             self.result_bytes += result_builder.results().len() + result_builder.data().len();
         }
-        let index = self.by_id[&header.id];
+        let index = self.staged_by_id[&header.id];
         let session = self.save_and_get_mut(index);
         debug_invariant!(
             session.sequence == header.sequence,
@@ -551,7 +556,7 @@ impl Sessions {
     /// Returns the batch's results if this apply batch produced them. Otherwise they are in
     /// RocksDB.
     pub fn staged_results(&self, batch: &SessionHeader) -> Option<&[u8]> {
-        let session = &self.staged[*self.by_id.get(&batch.id)? as usize];
+        let session = &self.staged[*self.staged_by_id.get(&batch.id)? as usize];
         session
             .results
             .iter()
@@ -564,7 +569,7 @@ impl Sessions {
     pub fn close(&mut self, keyspace: u32, write_batch: &mut WriteBatchBuilder) {
         let prefix = group_prefix(keyspace);
         let mut staged = std::mem::take(&mut self.staged);
-        self.by_id = KeyedHashMap::default();
+        self.staged_by_id = KeyedHashMap::default();
         self.undo_log = UndoLog::default();
         self.eviction_cursors.clear();
         self.result_bytes = 0;
@@ -575,17 +580,17 @@ impl Sessions {
         let mut row = Vec::new();
         for staged in staged {
             let key = numbered_key(SESSION_ROW_TAG, staged.id);
-            if let Some(old) = self.committed.get(&staged.id) {
+            if let Some(old) = self.table.get(&staged.id) {
                 self.by_last_used.remove(&(old.owner, old.last_used));
             }
             if !staged.evicted {
                 self.by_last_used
                     .insert((staged.owner, staged.last_used), staged.id);
-                let session = self.committed.entry(staged.id).or_default();
+                let session = self.table.entry(staged.id).or_default();
                 session.merge(&staged);
                 encode_session(&mut row, session);
                 write_batch.put(&prefix, &key, &row, &[]);
-            } else if self.committed.remove(&staged.id).is_some() {
+            } else if self.table.remove(&staged.id).is_some() {
                 write_batch.delete(&prefix, &key);
             }
         }
@@ -597,7 +602,7 @@ impl Sessions {
             true => u64::MAX,
             false => staged.acknowledged,
         };
-        if let Some(in_table) = self.committed.get(&staged.id) {
+        if let Some(in_table) = self.table.get(&staged.id) {
             for sequence in in_table.acknowledged + 1..=discard_up_to.min(in_table.sequence) {
                 let location = in_table.applied_batch(sequence).location;
                 for key in location.row_keys(staged.id, sequence) {
