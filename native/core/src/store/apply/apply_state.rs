@@ -42,7 +42,7 @@ pub(in crate::store) struct ApplyState {
     pub pages: PageBuffer,
     /// The initial value of `SharedGroupState::may_have_pages`.
     starts_with_pages: bool,
-    /// Writes to the rows of the cluster's user accounts and of the idempotency table.
+    /// Writes to the group's own rows, such as the user accounts and the idempotency table.
     pub group_rows: Overlay,
     pub idempotency: IdempotencyTotals,
     /// All locks of cross-shard transactions in this group, not only those that this apply batch
@@ -141,7 +141,7 @@ impl ApplyState {
     pub fn undo(&mut self, savepoint: Savepoint) {
         self.sessions.undo();
         self.absent_keys.undo();
-        self.pages.undo(0);
+        self.pages.undo(/* savepoint */ 0); // `begin` has forgotten all earlier edits
         self.empty_ranges.undo();
         self.overlay.undo(savepoint.data);
         self.timers.undo(savepoint.timers);
@@ -294,6 +294,22 @@ impl SharedGroupState {
     pub fn lock(&self) -> MutexGuard<'_, ApplyState> {
         self.state.lock()
     }
+
+    /// Updates the fields that describe the group's rows in RocksDB. Returns true if the group may
+    /// have timers, counting those that a split in `closed` hands to the child.
+    fn on_batch_written(&self, closed: &ClosedBatch) -> bool {
+        self.idempotency_bytes
+            .store(closed.idempotency_bytes, Ordering::Relaxed);
+        self.may_have_pages
+            .fetch_or(closed.uses_pages, Ordering::Relaxed);
+        let mut index = self.expiry_index.lock();
+        let has_timers = index.on_apply_batch_written(&closed.timers) != NEVER;
+        // After a split, the parent's expiry index must drop the timers past its new end.
+        if has_timers && closed.split_off.is_some() {
+            index.on_split(&closed.descriptor.key_range.end);
+        }
+        has_timers
+    }
 }
 
 impl ApplyStates {
@@ -339,9 +355,9 @@ impl ApplyStates {
         self.open_bytes.fetch_sub(old_bytes, Ordering::Relaxed);
     }
 
-    /// Called when `group` has closed an apply batch. Evicts pages until all caches fit
-    /// `bytes_max`, and returns their size. Each cache may keep an equal share. A group that is
-    /// locked or has an open batch is skipped, and gives up its excess when it closes that batch.
+    /// Called when `group`, whose cache is `pages`, has closed an apply batch. Evicts pages until
+    /// all caches fit `bytes_max`, and returns their size. Each cache may keep an equal share. A
+    /// group that is locked or has an open batch gives up its excess when it closes its own batch.
     pub(in crate::store) fn limit_page_caches(
         &self,
         group: u32,
@@ -352,23 +368,23 @@ impl ApplyStates {
         caches
             .retain(|(other, bytes)| *other != group && *bytes > 0 && self.find(*other).is_some());
         let share = bytes_max / (caches.len() + 1);
-        let mut others: usize = caches.iter().map(|(_, bytes)| bytes).sum();
+        let mut others_bytes: usize = caches.iter().map(|(_, bytes)| bytes).sum();
+        // First shrink the caches of the other groups, each down to its share at most.
         for (other, bytes) in caches.iter_mut() {
-            let excess @ 1.. = (others + pages.cached_bytes()).saturating_sub(bytes_max) else {
+            let excess = (others_bytes + pages.cached_bytes()).saturating_sub(bytes_max);
+            if excess == 0 {
                 break;
-            };
-            let remaining = self
-                .evict_pages(*other, excess.min(bytes.saturating_sub(share)))
-                .unwrap_or(*bytes);
-            others = others + remaining - std::mem::replace(bytes, remaining);
+            }
+            let above_share = bytes.saturating_sub(share);
+            if let Some(remaining) = self.evict_pages(*other, excess.min(above_share)) {
+                others_bytes = others_bytes - *bytes + remaining;
+                *bytes = remaining;
+            }
         }
-        pages.evict(
-            pages
-                .cached_bytes()
-                .saturating_sub(share.max(bytes_max.saturating_sub(others))),
-        );
+        let allowed_bytes = share.max(bytes_max.saturating_sub(others_bytes));
+        pages.evict(pages.cached_bytes().saturating_sub(allowed_bytes));
         caches.push((group, pages.cached_bytes()));
-        others + pages.cached_bytes()
+        others_bytes + pages.cached_bytes()
     }
 
     /// Returns the remaining size of the group's cache, or `None` if the group is locked.
@@ -431,21 +447,10 @@ impl ApplyStates {
 
     /// Called once `closed` is in RocksDB. Indexes its timers, and creates its split child's state.
     pub(in crate::store) fn on_batch_written(&self, closed: &mut ClosedBatch) {
-        let has_timers = self.find(closed.group).is_some_and(|shared| {
-            shared
-                .idempotency_bytes
-                .store(closed.idempotency_bytes, Ordering::Relaxed);
-            shared
-                .may_have_pages
-                .fetch_or(closed.uses_pages, Ordering::Relaxed);
-            let mut index = shared.expiry_index.lock();
-            let has_timers = index.on_apply_batch_written(&closed.timers) != NEVER;
-            // After a split, the parent's expiry index must drop the timers past its new end.
-            if has_timers && closed.split_off.is_some() {
-                index.on_split(&closed.descriptor.key_range.end);
-            }
-            has_timers
-        });
+        let has_timers = match self.find(closed.group) {
+            Some(shared) => shared.on_batch_written(closed),
+            None => false,
+        };
         if let Some(SplitOff::NewGroup(descriptor, child)) = &closed.split_off {
             let change_log = std::mem::take(&mut closed.child_change_log);
             let state = ApplyState {
