@@ -8,6 +8,7 @@ use super::meta_rows::{replace_backup_record, replace_users};
 use super::operations::{execute_operation, journal};
 use super::outcome::{CommandError, Executed, Outcome, RedisOutcome, Rejection};
 use super::results::{Recipient, ResultBuilder};
+use super::sessions::RESULT_ROW_BYTES_MAX;
 use super::staged_data::StagedData;
 use crate::command::{
     Action, BatchView, Command, Commands, Condition, Operation, RedisRequest, Returns, TxnStep,
@@ -39,8 +40,8 @@ pub(super) struct CommandDispatcher<'a> {
     pub group: u32,
     /// An upper bound of the Unix time at the record, in ms, or zero if none is known.
     pub unix_time: u64,
-    /// True once a Redis request of the batch was postponed because its reply had no room.
-    pub has_refused_reply: bool,
+    /// True once a Redis request of the batch was postponed because its reply did not fit.
+    pub is_response_full: bool,
 }
 
 impl<'a> CommandDispatcher<'a> {
@@ -59,16 +60,19 @@ impl<'a> CommandDispatcher<'a> {
         first_revision: u64,
         wants_results: bool,
     ) -> Result<(), StoreError> {
-        let recipient = match batch.session.is_some() || batch.idempotency.is_some() {
-            _ if !wants_results || batch.has_implied_results => Recipient::None,
-            true => Recipient::Store,
-            false => Recipient::Client,
+        let recipient = if !wants_results || batch.has_implied_results {
+            Recipient::None
+        } else if batch.session.is_some() || batch.idempotency.is_some() {
+            Recipient::Store
+        } else {
+            Recipient::Client
         };
         self.results.begin_batch(recipient, batch.header_count());
         if batch.idempotency.is_some() {
             self.results.limit_values(ENTRY_VALUES_BYTES_MAX);
         }
-        // Without a session, only some replicas know which requests were postponed.
+        // Runs are halted only within a session. Without one, not every replica collects the
+        // results that show which requests were postponed.
         let mut halted_runs = batch.session.map(HaltedRuns::new);
         for (revision, (command, sub_commands)) in
             (first_revision..).zip(batch.top_level_commands())
@@ -102,7 +106,9 @@ impl<'a> CommandDispatcher<'a> {
         Ok(())
     }
 
-    /// A client takes a put whose result was discarded for a success, so its refusal is stored.
+    /// Adds the result of a command that the leader has refused for lack of disk space. A client
+    /// that retries a plain put assumes success if the results were discarded, so the session must
+    /// store these results whatever their size.
     #[cold]
     fn report_refusal(&mut self, action: &Action<'_>) {
         if matches!(action, Action::Operation(operation, _) if operation.is_blind()) {
@@ -183,7 +189,7 @@ impl<'a> CommandDispatcher<'a> {
             Action::Lock(request_id, step) => {
                 execute_lock(data, changes, key, request_id, step, revision)
             }
-            Action::Redis(request) => self.execute_redis((key, request), sub_commands, revision),
+            Action::Redis(request) => self.execute_redis(key, request, sub_commands, revision),
             Action::Users {
                 accounts,
                 expected_revision,
@@ -233,47 +239,48 @@ impl<'a> CommandDispatcher<'a> {
         execute_operation(&mut self.data, key, operation, revision).map(drop)
     }
 
-    /// Executes a Redis request. It takes effect only if it succeeds and its reply has room.
+    /// Executes a Redis request. It takes effect only if it succeeds and its reply fits.
     #[inline(never)]
     fn execute_redis(
         &mut self,
-        request: (&[u8], RedisRequest<'_>),
+        key: &[u8],
+        request: RedisRequest<'_>,
         sub_commands: Commands<'_>,
         revision: u64,
     ) -> Executed {
-        let is_restricted = request.1.is_restricted;
+        let is_restricted = request.is_restricted;
         self.results.expect_redis_reply();
         self.data
             .budget
-            .begin_redis_request(is_restricted, self.has_refused_reply);
+            .begin_redis_request(is_restricted, self.is_response_full);
         self.data.budget.check()?;
         let (data, ranges, ownership) = (&mut self.data, &self.ranges, &mut self.ownership);
-        let clock = ScriptClock::new(self.group, request.1.received_at_us, self.unix_time);
+        let clock = ScriptClock::new(self.group, request.received_at_us, self.unix_time);
         let mut redis = RedisExecutor::new(
             data,
             ranges,
             ownership,
-            request,
+            (key, request),
             sub_commands,
             revision,
             clock,
         );
         let (mut outcome, cost) = redis.run(self.scripts)?;
         // Without a stored result, a lost response would leave the outcome unknown. But a user who
-        // may only read must not fill the disk with large replies.
-        const STORED_WITH_REPORT_BYTES_MAX: usize = 1280 * 1024;
+        // may only read must not fill the disk with large replies, so the report of a restricted
+        // request is stored only up to the size of one row.
         let stored_bytes_max = match outcome {
             RedisOutcome::Replies { .. } => {
                 (!is_restricted || redis.has_written()).then_some(usize::MAX)
             }
-            RedisOutcome::Incomplete { .. } if is_restricted => Some(STORED_WITH_REPORT_BYTES_MAX),
+            RedisOutcome::Incomplete { .. } if is_restricted => Some(RESULT_ROW_BYTES_MAX),
             RedisOutcome::Incomplete { .. } => Some(usize::MAX),
             _ => None,
         };
         let has_room = |value: &[u8]| self.results.has_room_for_reply(value.len());
         if !outcome.value().is_none_or(has_room) {
             outcome = RedisOutcome::Postponed;
-            self.has_refused_reply = true;
+            self.is_response_full = true;
         } else if let Some(bytes) = stored_bytes_max {
             self.results.store_up_to(bytes);
         }

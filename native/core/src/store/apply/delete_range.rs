@@ -1,9 +1,10 @@
-//! The deleteRange command, which adds one deletion to the overlay for each key. It finds the keys
-//! by merging RocksDB with the overlay.
+//! Range scans during execution, which merge the keys of RocksDB and of the overlay. The
+//! deleteRange command adds a deletion to the overlay for each key that it finds. Range conditions
+//! and Redis commands use the same scan to count and list keys.
 //!
-//! Only a large deletion reaches RocksDB as a range tombstone, because many of those slow down
-//! every read (facebook/rocksdb#3959). Reads wait until a deletion is written, and inserting a
-//! point tombstone for each key takes much longer than finding the keys.
+//! A large deletion reaches RocksDB as a range tombstone, because reads wait until it is written,
+//! and inserting a point tombstone for each key is slow. A small deletion uses point tombstones,
+//! because many range tombstones slow down every read (facebook/rocksdb#3959).
 //! The `EmptyRanges` cache remembers deleted ranges, so that later scans skip their tombstones.
 
 use std::cmp::Ordering;
@@ -22,7 +23,7 @@ use crate::store::db::rows::Rows;
 use crate::store::db::value::StoredValue;
 use crate::store::{StoreError, StoreLimits};
 
-/// Passing over this many bytes of a value in a scan costs as much as copying one.
+/// Passing over this many bytes of a value in a scan costs as much as copying one byte.
 const SCANNED_BYTES_PER_COST: usize = 4;
 
 /// The result of a range scan.
@@ -36,13 +37,13 @@ pub(in crate::store) struct Listing {
     is_over_budget: bool,
 }
 
+/// The purpose of a scan, which decides its direction and who is charged for the values that it
+/// passes. A deletion must not be rejected for the size of its values, so its record is charged.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::store) enum ScanMode {
-    /// For a deletion, which is not rejected for the size of its values. Its record is charged.
-    Ascending,
-    Descending,
-    /// Ascending. The command is charged for the values, because it can be repeated over the same
-    /// rows.
+    DeletingFromStart,
+    DeletingFromEnd,
+    /// In ascending order. The command is charged, because it can be repeated over the same rows.
     Reading,
 }
 
@@ -69,8 +70,8 @@ impl RangeScanner<'_> {
             return Err(Rejection::RetryLater.into());
         }
         let mode = match deletion.from_end {
-            true => ScanMode::Descending,
-            false => ScanMode::Ascending,
+            true => ScanMode::DeletingFromEnd,
+            false => ScanMode::DeletingFromStart,
         };
         let listing = self.list_keys(data, first, end, limit, mode)?;
         let listing = listing.ok_or(Rejection::OverLimit)?;
@@ -184,7 +185,7 @@ impl RangeScanner<'_> {
         let (from, to) = self.empty_ranges.trim(first, end);
         let stored = (from < to).then(|| {
             let range = data_row_range_between(data.keyspace, from, to);
-            let reverse = mode == ScanMode::Descending;
+            let reverse = mode == ScanMode::DeletingFromEnd;
             Rows::stored(&database.db, range, ReadOptions::default(), reverse)
         });
         let end = match end {
@@ -206,7 +207,7 @@ fn merge_keys(
 ) -> Result<Listing, StoreError> {
     let (mut overlay_keys, overlay) = data.overlay.keys_within(bounds);
     let mut next_overlay_key = || match mode {
-        ScanMode::Descending => overlay_keys.next_back(),
+        ScanMode::DeletingFromEnd => overlay_keys.next_back(),
         _ => overlay_keys.next(),
     };
     let mut overlay_key = next_overlay_key();
@@ -218,7 +219,7 @@ fn merge_keys(
             (None, None) => break,
             (Some(key), None) => (key, Ordering::Less),
             (None, Some(key)) => (key, Ordering::Greater),
-            (Some(a), Some(b)) if mode == ScanMode::Descending => (a.max(b), b.cmp(a)),
+            (Some(a), Some(b)) if mode == ScanMode::DeletingFromEnd => (a.max(b), b.cmp(a)),
             (Some(a), Some(b)) => (a.min(b), a.cmp(b)),
         };
         // The size of the key's row, if it is live.

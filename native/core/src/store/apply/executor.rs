@@ -38,8 +38,8 @@ use crate::store::{AppliedPosition, RealTime, StoreError, StoreLimits};
 
 /// The sizes of the headers that precede the results of a record and of a client batch. See
 /// `execute_record` for their layout.
-const RECORD_HEADER_BYTES: usize = 24;
-const BATCH_HEADER_BYTES: usize = 8;
+const RECORD_RESULTS_HEADER_BYTES: usize = 24;
+const BATCH_RESULTS_HEADER_BYTES: usize = 8;
 
 /// An apply batch that reaches this size ends after the current record.
 const APPLY_BATCH_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -158,7 +158,7 @@ impl<'a> Executor<'a> {
         let result = catch_panic(|| {
             while !self.is_full(out.len() - start) {
                 let Some(record) = records.next() else { break };
-                match self.is_likely_to_fit(&record) {
+                match self.admit_record(&record) {
                     true => self.execute_record(record, out)?,
                     false if self.state.applied.index == start_index => {
                         return Err(StoreError::Busy);
@@ -188,7 +188,8 @@ impl<'a> Executor<'a> {
     /// it is large, because this call has done too much work, or because it contains a shard split.
     /// `result_bytes` is the size of the results that this call has encoded so far.
     fn is_full(&self, result_bytes: usize) -> bool {
-        // The pages of an undone call count until the batch is closed, which needs a record.
+        // Pages that an undone call has buffered use memory until the batch is closed. A batch
+        // without records cannot be closed, so it never counts as too large.
         let has_records = self.state.applied.index > self.state.closed_index;
         (has_records && self.state.memory_bytes() + result_bytes >= APPLY_BATCH_BYTES_MAX)
             || self.budget.is_call_exhausted()
@@ -196,8 +197,9 @@ impl<'a> Executor<'a> {
     }
 
     /// Returns false if the record's Redis requests would probably exceed the call's limits, after
-    /// which all work of the call would be repeated. Other workloads do not pay for the estimate.
-    fn is_likely_to_fit(&mut self, record: &RecordView<'_>) -> bool {
+    /// which all work of the call would be repeated. A record without Redis requests clears
+    /// `has_redis_traffic`, so that other workloads do not pay for the estimate.
+    fn admit_record(&mut self, record: &RecordView<'_>) -> bool {
         if !self.state.has_redis_traffic || record.header().kind != KIND_COMMANDS {
             return true;
         }
@@ -268,7 +270,7 @@ impl<'a> Executor<'a> {
             }
         };
         if self.mode.wants_results {
-            let remaining_bytes = (out.len() - start - RECORD_HEADER_BYTES) as u32;
+            let remaining_bytes = (out.len() - start - RECORD_RESULTS_HEADER_BYTES) as u32;
             put_u32(out, start + 16, batch_count);
             put_u32(out, start + 20, remaining_bytes);
         }
@@ -351,11 +353,11 @@ impl<'a> Executor<'a> {
             let (response, last_sequence) = self.execute_batch(&batch, revision)?;
             if self.mode.wants_results {
                 let micros = self.stored.observer.now_micros() - started_micros;
-                let start = out.len() + BATCH_HEADER_BYTES;
+                let start = out.len() + BATCH_RESULTS_HEADER_BYTES;
                 out.resize(start, 0);
                 self.write_response(&batch, revision, response, last_sequence, out)?;
                 let length = out.len() - start;
-                put_u32(out, start - BATCH_HEADER_BYTES, length as u32);
+                put_u32(out, start - BATCH_RESULTS_HEADER_BYTES, length as u32);
                 put_u32(out, start - 4, micros.try_into().unwrap_or(u32::MAX));
                 out.resize(start + length.next_multiple_of(8), 0);
             }
@@ -507,7 +509,7 @@ impl<'a> Executor<'a> {
             has_redis_traffic: &mut state.has_redis_traffic,
             group: self.group,
             unix_time: self.record.unix_time,
-            has_refused_reply: false,
+            is_response_full: false,
         }
     }
 
