@@ -10,8 +10,8 @@
 //! Once that is used up, the record still executes all other commands, including small Redis
 //! requests.
 //!
-//! The budget of one Redis request is a cluster setting. It grants time but no memory, which has
-//! fixed limits.
+//! The budget of one Redis request is a cluster setting. A larger budget lets a request run longer,
+//! but does not raise the fixed limits on its memory.
 //!
 //! SAFETY: all replicas reject the same commands.
 //! Claim:   whether a command is rejected depends only on the log and the preceding state.
@@ -105,11 +105,12 @@ pub(in crate::store) struct CostBudget {
     existence_cost: usize,
     /// The cost of the data that the current Redis request keeps in memory until it ends.
     retained_cost: usize,
-    /// The cost of the data that it has built since the last `release_temporary`.
+    /// The cost of the data that the request has built since the last `release_temporary`.
     temporary_cost: usize,
     /// The budgets that the record gives to the current batch.
     redis_budgets: CostBudgets,
-    /// True if the current request has less than its budget, because of earlier ones.
+    /// True if the current Redis request may cost only `SMALL_REQUEST_BYTES_MAX`, because earlier
+    /// requests have filled the response or used up the budget for large requests.
     is_command_budget_reduced: bool,
     /// The budget of the current command.
     command_cost_max: usize,
@@ -149,7 +150,7 @@ impl CostBudget {
     }
 
     /// Follows `begin_command` if the command is a Redis request. If `is_response_full`, a large
-    /// request is stopped early, because it would probably be rolled back for its reply.
+    /// request is stopped early, because its reply would probably not fit.
     pub fn begin_redis_request(&mut self, is_restricted: bool, is_response_full: bool) {
         self.is_command_budget_reduced =
             is_response_full || self.large_requests_cost >= COST_BYTES_MAX;

@@ -1,6 +1,6 @@
 //! The cluster's event log. `ts/kv/events` defines the events; the store treats them as bytes.
 //!
-//! Like the user accounts (`meta_rows.rs`), the log is stored with group 1's internal rows. Each
+//! Like the user accounts (`meta_rows.rs`), the log is stored in the meta group's own rows. Each
 //! kind of event has its own *ring* of rows, so that frequent events cannot evict those of other
 //! kinds.
 //!
@@ -21,10 +21,14 @@ use crate::store::db::keys::EVENTS_KEY;
 const SENDERS_KEY: &[u8] = b"es";
 /// A batch id is the id of the sending process, followed by a sequence number that sorts bytewise.
 const SENDER_BYTES: usize = 12;
+/// The number of recent senders whose last batch id is kept.
 const SENDERS_MAX: usize = 256;
 const RINGS: std::ops::RangeInclusive<u8> = b'a'..=b'p';
+/// The number of events that a ring keeps. A new event overwrites the oldest.
 const RING_SLOTS: u64 = 100;
+/// Larger events are skipped.
 const EVENT_BYTES_MAX: usize = 1024;
+/// Further lines of a batch are ignored.
 const BATCH_EVENTS_MAX: usize = 512;
 
 /// Appends the events in `lines`. Each line is the letter of a ring followed by an event,

@@ -91,6 +91,7 @@ pub(in crate::store) fn execute_lock(
             state.waiters.retain(|(waiter, _)| *waiter != request_id);
             Outcome::FencingToken(revision)
         }
+        // Nobody may wait for a key that holds a Redis collection.
         _ if state.holder.is_none() && data.read_and_charge(name)?.is_collection(data.overlay) => {
             Outcome::Rejected(Rejection::WrongType)
         }
@@ -171,7 +172,8 @@ pub(in crate::store) fn save_lock_state(
         changes.emit_event(ChangeKind::LockAvailable { holder_token }, request_id, &[]);
     }
     let waiter_expiry = first_waiter.map(|(_, expires_at)| Expiry::Lock(*expires_at));
-    // Downtime makes the timer of a lock fire early. It is then only set again.
+    // Timers run on TTL time, but locks expire by log time. After downtime, this timer therefore
+    // fires early, finds that nothing has expired, and is set again.
     let expiries = [expiry, waiter_expiry].into_iter();
     let Some(due) = expiries
         .filter_map(|expiry| data.clock.deadline(expiry?))

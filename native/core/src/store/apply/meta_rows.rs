@@ -1,9 +1,9 @@
 //! The RocksDB rows that hold the cluster's user accounts and its backup record. `ts/kv` defines
 //! their contents; the store treats each as bytes with a revision.
 //!
-//! Most cluster metadata is stored in ordinary keys of Raft group 1. But that is possible only
+//! Most cluster metadata is stored in ordinary keys of the meta group. That is possible only
 //! after the first shard split, because until then those keys belong to clients. These rows are
-//! needed earlier, so they are stored with group 1's internal rows, under the RocksDB key prefix
+//! needed earlier, so they are stored with the meta group's own rows, under the key prefix
 //! `group_keyspace`. A split never moves them, and ordinary scans and watches do not see them.
 
 use super::outcome::{Executed, Outcome};
@@ -28,8 +28,9 @@ pub(in crate::store) fn replace_users(
     Ok(Outcome::Done)
 }
 
-/// Like `replace_users`, but the row counts its own revisions, so that backups do not consume those
-/// of clients. A command without a revision has no result, so the sender reads the row again.
+/// A compare-and-set of the backup record. The row counts its own revisions, so that backups do not
+/// consume the shard's revisions. The result of a command that consumes no revision is not
+/// reported, so the sender reads the row again to learn whether it was replaced.
 pub(in crate::store) fn replace_backup_record(
     data: &mut StagedData<'_>,
     record: &[u8],

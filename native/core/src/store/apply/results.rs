@@ -43,7 +43,7 @@ pub(in crate::store) struct ResultBuilder {
     response_bytes_max: usize,
     /// The part of the response that is not available for values.
     reserved_bytes: usize,
-    /// Set if a Redis reply has raised the limit on the values that the session stores.
+    /// Set if `store_up_to` has raised the limit on the values that the session stores.
     stored_bytes_max: Option<usize>,
     is_last_postponed: bool,
     /// The value bytes that the current record has returned, by `Recipient`.
@@ -66,7 +66,7 @@ impl ResultBuilder {
         self.stored_bytes_max = None;
     }
 
-    /// Omits the values that would make those of this batch exceed `bytes` in total.
+    /// Limits the total size of this batch's values to `bytes`. A value beyond that is omitted.
     pub fn limit_values(&mut self, bytes: usize) {
         self.response_bytes_max = self.response_bytes_max.min(self.reserved_bytes + bytes);
     }

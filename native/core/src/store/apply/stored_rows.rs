@@ -70,15 +70,16 @@ impl<'a> StoredRows<'a> {
         }
     }
 
-    /// Reads a row. That of a client's key is read through the row cache.
+    /// Reads a row. The rows of client keys are read through the row cache.
     ///
     /// SAFETY: replicas do not diverge, although their caches differ.
     /// Claim:   the result is the row that RocksDB has.
     /// Why:     the cache returns the row at `sequence`. The group has no unwritten apply batch, and
     ///          cannot close one during an execution, so none of its rows changes after `sequence`.
     ///          No cost depends on where a row was found.
-    /// Assumes: only apply batches, which stamp their keys, change the client keys of a group's range.
-    ///          A snapshot or a backup is loaded into a new keyspace, and a range never grows.
+    /// Assumes: the client keys of a group's range change only through apply batches, which report
+    ///          their keys to the cache. A snapshot or a backup is loaded into a new keyspace, and
+    ///          a range never grows.
     /// Tested:  the assertion below; tests/store/row_cache.rs
     pub fn get(self, key: &[u8]) -> Result<Option<StoredRow<'a>>, StoreError> {
         let database = self.database.ok_or(StoreError::Busy)?;

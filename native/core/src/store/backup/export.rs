@@ -99,7 +99,8 @@ impl IncrementExport {
         })
     }
 
-    /// Like `Export::visit_rows`.
+    /// Passes the next rows to `visit`, until it returns true to pause. Returns true once all rows
+    /// have been visited.
     pub fn visit_rows(
         &mut self,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
@@ -131,6 +132,7 @@ fn export_source(
             None
         }
         Source::ChangeLog { from, end } => export_change_log(snapshot, from, end, emit)?,
+        // `find` emits rows up to the one at which `emit` pauses.
         Source::PendingRows(from) => snapshot
             .pending_rows_from(from)
             .find(|(key, row)| match row {
@@ -175,6 +177,7 @@ fn export_change_log(
     );
     let rest = snapshot.visit_rows(pages, |key, row| {
         let number = from / STORED_PAGE_BYTES;
+        // Another key means that the expected page is missing, which `parse_page` reports.
         let row = key.ends_with(&change_log_page_key(number)).then_some(row);
         let bytes = &parse_page(number, row, end)?.1[(from % STORED_PAGE_BYTES) as usize..];
         from += bytes.len() as u64;

@@ -158,7 +158,7 @@ impl IncrementReader {
 }
 
 /// Returns true for the rows that incremental backups keep up to date: data, timers, pages, users
-/// and the idempotency table, whose keys all begin with "i".
+/// and the idempotency table. The keys of that table are the group rows that begin with "i".
 pub(super) fn is_tracked(store_key: &[u8]) -> bool {
     match store_key {
         [KIND_DATA | KIND_TIMER | KIND_PAGE, ..] | [KIND_GROUP, b'i', ..] => true,
