@@ -126,12 +126,16 @@ export class CrossShardSnapshotHandler {
    * Short-lived snapshots are counted separately, so that scans cannot starve `getMany`.
    */
   #assertCapacity(ref: ClientRef, others: readonly ClientRef[]): void {
+    if (others.length >= CLIENT_REFS_MAX) {
+      const reason = `too many reads and scans use cross-shard snapshots on this node: the limit is ${CLIENT_REFS_MAX}`;
+      throw new EraftError('ERAFT_OVERLOADED', `${reason}. Retry later`);
+    }
     const readSnapshotsMax = this.#deps.readSnapshotsMax;
     const sameKind = others.filter(({ isShortLived }) => isShortLived === ref.isShortLived);
     const openCount = new Set(sameKind.map(({ snapshot }) => snapshot?.id)).size;
     const heldByClient = sameKind.filter(({ requester }) => holderOf(requester) === holderOf(ref.requester)).length;
     const isFair = leavesEnoughFree(readSnapshotsMax - openCount - 1, heldByClient, /* heldByUser */ 0);
-    if (!isFair || others.length >= CLIENT_REFS_MAX) {
+    if (!isFair) {
       const reason = `too many cross-shard snapshots: ${openCount} are open, this client holds ${heldByClient}, and the limit is ${readSnapshotsMax}`;
       throw new EraftError('ERAFT_OVERLOADED', `${reason}. Finish a snapshot scan first`);
     }
