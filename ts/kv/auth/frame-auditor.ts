@@ -26,6 +26,8 @@ const SUBJECTS: Readonly<Record<number, string>> = {
 };
 /** A larger invalid request is logged without its type. */
 const INVALID_REQUEST_BYTES_MAX = 64 * KiB;
+/** Matches request types such as `add` or `cancelRemoval`. Any other text in the `type` field stays out of the log. */
+const REQUEST_TYPE_PATTERN = /^[a-z][a-zA-Z]{0,15}$/;
 
 type AuditedCaller = Pick<Caller, 'whoami' | 'beginAudit'>;
 
@@ -143,7 +145,7 @@ function invalidAction(rules: FrameRules, frame: Uint8Array): AuditAction {
   const subject = SUBJECTS[frame[0] ?? 0] ?? rules[frame[0] ?? 0]?.subject ?? 'unknown';
   try {
     const { type } = decodeJson(frameBody(frame), INVALID_REQUEST_BYTES_MAX) as { readonly type?: unknown };
-    if (typeof type === 'string' && /^[a-z]{1,16}$/.test(type)) return { action: `${subject}.${type}` };
+    if (typeof type === 'string' && REQUEST_TYPE_PATTERN.test(type)) return { action: `${subject}.${type}` };
   } catch (error) {
     if (!EraftError.is(error)) throw error;
   }
