@@ -5,7 +5,7 @@ import { nodeOf } from '../proto/replica-ids.js';
 import type { Health } from '../raft/messages.js';
 import type { RaftNode } from '../raft/raft-node.js';
 import type { StorageProgress } from '../storage/index.js';
-import type { PendingWrites } from './log/log-tail.js';
+import type { PendingWrites } from './log/pending-writes.js';
 import type { LinkMonitor } from './peers/link-monitor.js';
 
 /** How long a replica stays `degraded` after its disk was full or stalled. */

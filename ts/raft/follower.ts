@@ -328,7 +328,7 @@ const INDEX_MAX = 2 ** 50;
 // Why:     every condition that the handlers assert about a message is checked first, against the same log, and the
 //          multi-Raft layer steps only messages that pass. The assertions then catch only local bugs.
 // Assumes: the entries of an append are consecutive, and their terms neither decrease nor exceed the sender's term
-//          (ts/multiraft/log/log-tail.ts).
+//          (ts/multiraft/log/inbound-appends.ts).
 // Tested:  test/unit/raft/validate.test.ts, with arbitrary messages in arbitrary states; random.test.ts, where no valid
 //          message may be rejected.
 //

@@ -5,8 +5,9 @@
 // with the test's .golden file.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { InboundAppends, StagingArea } from '../../../ts/multiraft/log/log-tail.js';
+import { InboundAppends } from '../../../ts/multiraft/log/inbound-appends.js';
 import { BufferPool } from '../../../ts/multiraft/log/staging.js';
+import { StagingArea } from '../../../ts/multiraft/log/staging-area.js';
 import { encodeGroupConf, initialConf } from '../../../ts/proto/group-conf.js';
 import type { Append } from '../../../ts/raft/messages.js';
 import {

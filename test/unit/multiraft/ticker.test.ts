@@ -2,7 +2,7 @@
 // pause. The LogClock produces *log time*, which the leader stores in each log record and which decides key expiry.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { LogClock } from '../../../ts/multiraft/log/log-tail.js';
+import { LogClock } from '../../../ts/multiraft/log/log-clock.js';
 import { Ticker } from '../../../ts/multiraft/ticker.js';
 import { ProcessClock, VirtualTime } from '../../../ts/simulation/virtual-clock.js';
 

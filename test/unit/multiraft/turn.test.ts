@@ -13,9 +13,9 @@ import { PendingRequest } from '../../../ts/kv/pending-request.js';
 import { DeadlineWheel } from '../../../ts/kv/routing/deadline-wheel.js';
 import { CoalescingTimer } from '../../../ts/multiraft/coalescing-timer.js';
 import { Applier } from '../../../ts/multiraft/log/applier.js';
-import { StagingArea } from '../../../ts/multiraft/log/log-tail.js';
 import { Proposals } from '../../../ts/multiraft/log/proposals.js';
 import { BufferPool, Slab } from '../../../ts/multiraft/log/staging.js';
+import { StagingArea } from '../../../ts/multiraft/log/staging-area.js';
 import {
   DEFAULT_NODE_LIMITS,
   DEFAULT_RAFT_TIMEOUTS,

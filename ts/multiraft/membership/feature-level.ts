@@ -10,8 +10,8 @@ import type { ReplicaId } from '../../raft/messages.js';
 //          is a configuration entry, so it cannot overlap a membership change. A node that joins later, or returns with
 //          an older version, is checked against the level when it opens its data directory (ts/kv/data-dir.ts), when
 //          it asks to join (ts/multiraft/membership/changes.ts), in the handshake (ts/transport/handshake.ts), and when
-//          it receives the entry (ts/multiraft/log/log-tail.ts). Once the entry commits, connections to older versions
-//          are closed (ts/multiraft/membership/admission.ts).
+//          it receives the entry (ts/multiraft/log/inbound-appends.ts). Once the entry commits, connections to older
+//          versions are closed (ts/multiraft/membership/admission.ts).
 // Assumes: a leader uses a level's features only after the entry has committed, so they follow that entry in every log.
 // Tested:  test/sim/kv/upgrades.test.ts
 /**

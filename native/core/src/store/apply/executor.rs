@@ -46,7 +46,7 @@ const APPLY_BATCH_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Each record states its first revision. This is the largest accepted gap between records. A
 /// cluster that is restored from a backup skips 2^32 revisions, so that it does not reuse any.
-/// ts/multiraft/log/log-tail.ts has the same limit.
+/// ts/multiraft/log/inbound-appends.ts has the same limit.
 const REVISIONS_SKIPPED_MAX: u64 = 1 << 33;
 
 // The statuses of a client batch. `proto/command.fbs` describes them.
