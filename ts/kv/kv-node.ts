@@ -18,6 +18,7 @@ import { mergeTlsStatus } from '../tls/status.js';
 import type { TlsContext } from '../tls/tls.js';
 import type { NodeId } from '../transport/address.js';
 import type { Network } from '../transport/network.js';
+import type { KvNodeEvents } from './components.js';
 import { type JoinResult, openDataDir } from './data-dir.js';
 import type { KvFeatures } from './features.js';
 import {
@@ -31,15 +32,15 @@ import {
   type StorageEvents,
 } from './node-options.js';
 import { checkLocalReadsAllowed } from './reads/local-reads.js';
-import { type KvNodeEvents, KvService } from './service.js';
+import { KvService } from './service.js';
 import { countImpairedShards } from './status/availability.js';
-import { Counters, type MetricsSnapshot } from './status/metrics.js';
 import { countLocalShards } from './status/shard-list.js';
+import { Counters, type MetricsSnapshot } from './status/metrics.js';
 import { VitalSigns } from './status/vital-signs.js';
 
 export type { JoinRequest } from '../proto/members.js';
+export type { KvNodeEvents } from './components.js';
 export type { JoinResult } from './data-dir.js';
-export type { KvNodeEvents } from './service.js';
 
 export interface KvNodeOptions extends CoreNodeOptions {
   readonly environment?: Partial<Environment & { openBackupTarget(location: string): BackupTarget }> | undefined;
