@@ -98,7 +98,8 @@ export class Forwarder {
     if (nextHop === undefined || !network.connected(nextHop)) return false;
     // Half of the send queue is reserved for Raft and for this node's own requests.
     if (!pending.requester.isInternal && network.queuedBytes(nextHop) > limits.peerQueueBytesMax / 2) {
-      // The caller queues a write. For a read, false would mean that the snapshot on `target` is lost.
+      // The caller queues a write. A read is rejected here, because a caller that reads from a snapshot on `target`
+      // would take false to mean that the snapshot is lost.
       if (pending.isWrite) return false;
       pending.reject(new EraftError('ERAFT_OVERLOADED', `the send queue to node ${nextHop} is full. Retry later`));
       return true;
@@ -126,7 +127,7 @@ export class Forwarder {
     return true;
   }
 
-  #isHalfFull(): boolean {
+  #isAnyPoolHalfFull(): boolean {
     const { forwardedRequests, forwardedWatches } = this.#deps.pools;
     return [forwardedRequests, forwardedWatches].some(({ used, free }) => used >= free);
   }
@@ -160,8 +161,9 @@ export class Forwarder {
     }
   }
 
+  /** Frees the pool space of abandoned requests before its lack causes new requests to be rejected. */
   tick(): void {
-    if (this.#isHalfFull()) this.#sweep();
+    if (this.#isAnyPoolHalfFull()) this.#sweep();
   }
 
   /** Passes a cancellation on to `target`, which then responds to the watch. */
@@ -190,6 +192,7 @@ export class Forwarder {
  */
 function translatePeerError(frame: Uint8Array, peer: NodeId, pending: PendingRequest): Uint8Array {
   const { code, message, outcome } = decodeError(frameBody(frame));
+  // This error describes the whole shard, so a retry on another node would not help.
   const hasNoIntactReplica = code === 'ERAFT_DATA_DAMAGED' && outcome === 'not-applied';
   if (!NODE_FAILURE_CODES.has(code) || hasNoIntactReplica) return frame;
   const error = new EraftError(

@@ -157,17 +157,18 @@ export class LeaderDispatcher {
     return this.#queues.get(route)?.filter(({ pending }) => !pending.releaseIfAbandoned()) ?? [];
   }
 
+  /** Returns whether the request must queue behind earlier ones, to keep its client's requests in order. */
   #wouldOvertake(pending: PendingRequest, route: Route): boolean {
     return this.#queues.size > 0 && !pending.mustNotForward && this.#queues.has(route);
   }
 
   /** Returns whether one of the two exceptions in the class comment applies. */
-  #mayForwardAgain({ requester }: PendingRequest, replica: Route): boolean {
-    if (typeof replica === 'number') return false;
-    const { lastTransferee, transferredLastTerm } = replica.status();
-    const successor = nodeOf(replica.leader || lastTransferee);
+  #mayForwardAgain({ requester }: PendingRequest, route: Route): boolean {
+    if (typeof route === 'number') return false;
+    const { lastTransferee, transferredLastTerm } = route.status();
+    const successor = nodeOf(route.leader || lastTransferee);
     if (transferredLastTerm && this.#deps.network.connected(successor)) return true;
-    return requester instanceof PeerRequester && replicaOnNode(replica.conf, requester.sink.node) === 0;
+    return requester instanceof PeerRequester && replicaOnNode(route.conf, requester.sink.node) === 0;
   }
 
   /** Forwards the request, and tells its client where it went, so that the client can avoid the extra hop. */

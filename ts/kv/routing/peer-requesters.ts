@@ -16,7 +16,7 @@ import type { Requester, ResponseSink } from '../requester.js';
  */
 const UNSENT_BYTES_MAX = 4 * MiB;
 /**
- * Writes do not wait for `sendCapacity`, so this limits how many of their responses wait for room in the send queue.
+ * Writes do not wait for `sendCapacity`, so this limits the size of their responses that wait for the send queue.
  */
 const WAITING_BYTES_MAX = 64 * MiB;
 /** The responses to the requests that wait for `sendCapacity`. */
@@ -80,8 +80,9 @@ class PeerSink implements ResponseSink {
     const isLarge = frame.length > SMALL_RESPONSE_BYTES;
     const isWriteReply = frame[0] === FRAME.writeReply;
     if (isLarge && isWriteReply && this.#waitingBytes >= WAITING_BYTES_MAX) {
-      // Sending it at once could displace Raft messages. The client resends the write, and gets the stored replies of
-      // Redis writes. Other results of this size are not stored, so their calls report an unknown outcome.
+      // Sending the response at once could displace Raft messages, so it is dropped, and the client resends the write.
+      // A Redis write then gets its stored reply. Other results of this size are not stored, so their outcome stays
+      // unknown to the client.
       const error = new EraftError('ERAFT_OUTCOME_UNKNOWN', 'the leader is busy with other large results');
       const { group, request } = readFrameHeader(frame);
       this.sendResponse(forwardId, encodeError(error, group, request));

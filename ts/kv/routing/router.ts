@@ -30,7 +30,8 @@ import type { LeaderTracker } from './leader-tracker.js';
 export type FrameHandler = (frame: Uint8Array, pending: PendingRequest) => void;
 
 /**
- * Takes a read or write that needs no `PendingRequest`, and returns true. Otherwise, or if it throws, it takes nothing.
+ * Serves a read or write that needs no `PendingRequest`, and returns true. If the handler returns false or throws, the
+ * router is still responsible for the response.
  */
 export type PlainRequestHandler = (
   frame: Uint8Array,
@@ -40,8 +41,8 @@ export type PlainRequestHandler = (
   mustNotForward: boolean,
 ) => boolean;
 
-/** The frame kinds that concern the whole cluster, whatever group their header names. */
-const CLUSTER_FRAME_KINDS: ReadonlySet<number> = new Set([
+/** The frame kinds that a relay treats as administrative requests. */
+const ADMIN_FRAME_KINDS: ReadonlySet<number> = new Set([
   FRAME.hello,
   FRAME.status,
   FRAME.members,
@@ -123,7 +124,7 @@ export class Router implements Rejector {
       this.#accept(frame, header, requester, deadlineMs, /* mustNotForward */ true);
   }
 
-  /** Returns false if the frame must be accepted as a request. */
+  /** Returns false if the frame is not a plain read or write, and so needs a `PendingRequest`. */
   #tryPlainRequest(
     frame: Uint8Array,
     header: FrameHeader,
@@ -152,7 +153,7 @@ export class Router implements Rejector {
     const pending = this.#createPending(requester, readFrameHeader(frame), deadlineMs);
     pending.mustNotForward = true;
     // The body is not decoded here, so any administrative request counts as a change whose outcome can be unknown.
-    pending.isAdminChange = CLUSTER_FRAME_KINDS.has(pending.kind);
+    pending.isAdminChange = ADMIN_FRAME_KINDS.has(pending.kind);
     if (forwarder.forward(frame, pending, to)) return;
     const message = `node ${to} is unreachable, also through node ${cluster.nodeId}`;
     pending.reject(new EraftError('ERAFT_UNAVAILABLE', message));
