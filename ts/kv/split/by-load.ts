@@ -1,4 +1,4 @@
-import type { KeySpan, LoadMeter } from './load-meter.js';
+import type { LoadMeter, SampledOperation } from './load-meter.js';
 import { findSplitKey, MAX_DEVIATION, type PrefixLookup, type SplitDecision } from './split-key.js';
 
 /**
@@ -6,7 +6,7 @@ import { findSplitKey, MAX_DEVIATION, type PrefixLookup, type SplitDecision } fr
  * to detect the load, one to choose a split key, and one to verify that key.
  */
 export const LOAD_PERIODS = 3;
-/** The fewest sampled operations on which a decision is based. Each is a `KeySpan`: its lowest and highest key. */
+/** The fewest sampled operations on which a decision is based. */
 const SAMPLE_SIZE_MIN = 16;
 /**
  * The largest fraction of operations that may span the split key. A cross-shard transaction costs as much as several
@@ -23,7 +23,7 @@ export class LoadSplitCheck {
   readonly #containsKey: (key: string) => boolean;
   #periodStart: number;
   #operationsAtPeriodStart: number;
-  #previousSample: readonly KeySpan[] = [];
+  #previousSample: readonly SampledOperation[] = [];
 
   /** @param containsKey - Returns whether a key belongs to the shard. */
   constructor(meter: LoadMeter, containsKey: (key: string) => boolean, now: number) {
@@ -47,10 +47,10 @@ export class LoadSplitCheck {
     const count = this.#meter.operations - this.#operationsAtPeriodStart;
     const isOverLimit = 1_000 * count > limit * (now - this.#periodStart);
     const previousSample = this.#previousSample;
-    const currentSample = this.#meter.finishSample().flatMap((span) => {
+    const currentSample = this.#meter.finishSample().flatMap((operation) => {
       // A transaction may include keys of other shards, so keep its lowest and highest key only if they are in this
       // shard. If just one is, it serves as both.
-      const [minKey, maxKey = minKey] = [span.minKey, span.maxKey].filter(this.#containsKey);
+      const [minKey, maxKey = minKey] = [operation.minKey, operation.maxKey].filter(this.#containsKey);
       return minKey === undefined || maxKey === undefined ? [] : { minKey, maxKey };
     });
     this.#periodStart = now;
@@ -68,7 +68,10 @@ export class LoadSplitCheck {
 /**
  * Returns a key near the median outside indivisible prefixes, or undefined if one key or prefix dominates the sample.
  */
-async function chooseSplitKey(sample: readonly KeySpan[], prefixOf: PrefixLookup): Promise<string | undefined> {
+async function chooseSplitKey(
+  sample: readonly SampledOperation[],
+  prefixOf: PrefixLookup,
+): Promise<string | undefined> {
   let keys = sample.flatMap(({ minKey, maxKey }) => [minKey, maxKey]).sort();
   for (;;) {
     const splitKey = findSplitKey(keys.map((key) => ({ key, weight: 1 })));
@@ -83,7 +86,7 @@ async function chooseSplitKey(sample: readonly KeySpan[], prefixOf: PrefixLookup
  * Verifies that a key that was chosen from one sample also divides the next sample evenly. One sample is not enough:
  * its median divides it evenly even if the hot range keeps moving.
  */
-function verifySplitKey(key: string | undefined, currentSample: readonly KeySpan[]): SplitDecision {
+function verifySplitKey(key: string | undefined, currentSample: readonly SampledOperation[]): SplitDecision {
   if (key === undefined)
     return {
       reason:

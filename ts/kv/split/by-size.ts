@@ -105,7 +105,7 @@ export class SizeSplitCheck {
     return isOverLimit ? { reason: INDIVISIBLE_REASON } : undefined;
   }
 
-  /** Returns the first spans with their sizes in bytes. An indivisible prefix is one span, and is its key. */
+  /** Returns the first spans with their sizes in bytes. An indivisible prefix is one span, keyed by the prefix. */
   async #scan(start: string, prefixOf: PrefixLookup, isWanted: () => boolean): Promise<WeightedKey[]> {
     const spanBytes = Math.ceil(SPAN_FRACTION * this.#sizeLimitBytes);
     const spans: WeightedKey[] = [];
@@ -117,7 +117,7 @@ export class SizeSplitCheck {
       if (rulePrefix === undefined || !span.key.startsWith(rulePrefix)) rulePrefix = await prefixOf(span.key);
       const prefix = hashTagPrefix(rulePrefix ?? span.key) ?? rulePrefix;
       const key = prefix ?? span.key;
-      // Absorb the previous span if it has the same prefix or tag, or ran out of time before it reached `spanBytes`.
+      // Absorb the previous span if it has the same prefix or tag, or was cut short before it reached `spanBytes`.
       const isAbsorbed = (last: WeightedKey) =>
         last.key >= key || haveSameHashTag(last.key, key) || last.weight < spanBytes;
       let { weight } = span;

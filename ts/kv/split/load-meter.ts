@@ -8,7 +8,7 @@ import { decodeReadKeys } from '../../proto/read-batch.js';
 import { decodeScanRequest } from '../../proto/scan-frames.js';
 
 /** The smallest and the largest key of one operation, as Latin-1 strings (one character per byte). */
-export interface KeySpan {
+export interface SampledOperation {
   readonly minKey: string;
   readonly maxKey: string;
 }
@@ -30,7 +30,7 @@ export class LoadMeter {
   txnSteps = 0;
   writtenBytes = 0;
   readonly #random: Random;
-  readonly #sample: KeySpan[] = [];
+  readonly #sample: SampledOperation[] = [];
   /** The next sampling point: the request that raises the `operations` counter above this value is sampled. */
   #nextSampleAt = NEVER;
   /** The average number of operations between two sampled ones. */
@@ -66,7 +66,7 @@ export class LoadMeter {
   }
 
   /** Stops sampling, and returns the sample. */
-  finishSample(): readonly KeySpan[] {
+  finishSample(): readonly SampledOperation[] {
     this.#nextSampleAt = NEVER;
     return this.#sample.splice(0);
   }
@@ -94,15 +94,19 @@ export class LoadMeter {
       // A random interval avoids aliasing with a periodic load.
       this.#nextSampleAt += 2 * this.#sampleInterval * this.#random();
       const keys = requestOperations[Math.floor(this.#random() * requestOperations.length)] ?? [];
-      if (keys.length > 0) this.#sample.push({ minKey: extremeKey(keys, -1), maxKey: extremeKey(keys, 1) });
+      if (keys.length > 0) this.#sample.push(sampleOf(keys));
     }
     this.#nextSampleAt = this.#sample.length < 2 * SAMPLE_SIZE ? Math.max(this.#nextSampleAt, this.operations) : NEVER;
   }
 }
 
-/** Returns the smallest key if `direction` is -1, and the largest if it is 1. */
-function extremeKey(keys: readonly Uint8Array[], direction: number): string {
-  return toLatin1(keys.reduce((a, b) => (Buffer.compare(a, b) === direction ? a : b)).subarray(0, LIMITS.keyBytesMax));
+/** Truncates keys that are too long, because the request may not have been validated yet. */
+function sampleOf(keys: readonly Uint8Array[]): SampledOperation {
+  const toText = (key: Uint8Array): string => toLatin1(key.subarray(0, LIMITS.keyBytesMax));
+  return {
+    minKey: toText(keys.reduce((a, b) => (Buffer.compare(a, b) < 0 ? a : b))),
+    maxKey: toText(keys.reduce((a, b) => (Buffer.compare(a, b) > 0 ? a : b))),
+  };
 }
 
 const decodeReadOperations: OperationDecoder = (body) =>
@@ -119,7 +123,7 @@ const decodeScanOperations: OperationDecoder = (body) => {
 };
 
 /**
- * A command and its sub-commands, such as a transaction and its steps, count as one operation. A command's `parts`
+ * A command and its sub-commands, such as a transaction and its writes, count as one operation. A command's `parts`
  * field is the number of sub-commands that follow it.
  */
 const decodeWriteOperations: OperationDecoder = (frame) => {

@@ -108,11 +108,11 @@ export class ShardSplitMonitor {
     const limit = this.#limits.size;
     if (this.#sizeCheck === null || limit === null || !this.isValid) return;
     const exceededLimit = { by: 'size', limit } as const;
+    const isRetry = this.#lastSizeAttemptAt !== null;
+    if (isRetry) this.#sizeRetryCount++;
+    const asksFirst = isRetry && this.#sizeRetryCount % RETRIES_PER_RESCAN !== 0;
     // Why the controller would reject a split. Undefined if it would allow one, or was not asked.
-    const reason =
-      this.#lastSizeAttemptAt === null || ++this.#sizeRetryCount % RETRIES_PER_RESCAN === 0
-        ? undefined
-        : await this.#requestSplit(exceededLimit);
+    const reason = asksFirst ? await this.#askController(exceededLimit) : undefined;
     // Set before the scan, so that a failed scan also delays the retry.
     this.#lastSizeAttemptAt = this.#deps.clock.now();
     // Report the rejection only if an earlier scan has shown that the shard is too large.
@@ -136,7 +136,7 @@ export class ShardSplitMonitor {
     if (!this.isValid) return;
     const reason =
       decision !== undefined && 'key' in decision
-        ? await this.#requestSplit(exceededLimit, decision.key)
+        ? await this.#askController(exceededLimit, decision.key)
         : decision?.reason;
     if (reason === undefined) this.#blockedSplits.delete(exceededLimit.by);
     else this.#blockedSplits.set(exceededLimit.by, { shard: this.#shard.replica.groupId, ...exceededLimit, reason });
@@ -148,7 +148,7 @@ export class ShardSplitMonitor {
    *
    * @returns The reason for a rejection, or undefined on success.
    */
-  async #requestSplit(exceededLimit: ExceededLimit, key?: string): Promise<string | undefined> {
+  async #askController(exceededLimit: ExceededLimit, key?: string): Promise<string | undefined> {
     const keys = { start: base64Of(this.#range.first), end: base64Of(this.#range.end), key: key && base64Of(key) };
     try {
       // Resolves when the controller's response, a `configuration` frame, arrives.
