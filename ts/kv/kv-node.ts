@@ -34,7 +34,7 @@ import {
 import { checkLocalReadsAllowed } from './reads/local-reads.js';
 import { KvService } from './service.js';
 import { countImpairedShards } from './status/availability.js';
-import { countLocalShards } from './status/shard-list.js';
+import { countLocalShards } from './status/local-shard-counts.js';
 import { Counters, type MetricsSnapshot } from './status/metrics.js';
 import { VitalSigns } from './status/vital-signs.js';
 

@@ -34,7 +34,7 @@ export function hasUnknownShards({ shardMap }: ClusterView): boolean {
   return shardMap.groupCount > 0 && !shardMap.isComplete;
 }
 
-/** Returns a clause about the node if `fault` affects its replica of the group. */
+/** If a node's `fault` affects its replica of the group, returns a phrase such as "is unreachable". */
 function faultIn({ group }: Group, fault: ReplicationFault | undefined): string | undefined {
   if (fault?.kind === 'node') return fault.reason;
   return fault?.groups.includes(group) ? 'has not caught up with a leader' : undefined;
@@ -51,6 +51,7 @@ export function countImpairedShards(
     return node === nodeId ? replicationFault : nodeReports.replicationFaultOf(node);
   };
   const { meta, shards } = groupsOf(cluster);
+  // The number of shards that are missing from the shard map is not known, so they count as one.
   const unknown = Number(hasUnknownShards(cluster));
   const counts = { shardsUnavailable: unknown, shardsUnderReplicated: unknown };
   for (const shard of shards) {

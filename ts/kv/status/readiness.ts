@@ -16,7 +16,7 @@ const ROUND_MS_MAX = 2_000;
 const LEADER_WAIT_TIMEOUTS = 2;
 /** A write that is pending for this long makes the node unready. A short stall of shared storage must not do that. */
 const DISK_STALL_MS_MAX = 5_000;
-/** A peer counts as out of contact once it has missed one ping. */
+/** A peer counts as out of contact once it has missed one ping. `LinkMonitor` sends one every second. */
 const CONTACT_MS = 1_500;
 
 const ROLE_PROBLEMS: Partial<Record<NodeRole, string>> = {

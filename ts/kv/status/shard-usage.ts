@@ -16,7 +16,10 @@ const THROTTLE_FACTOR = 9;
 const THROTTLE_MS_MAX = 1_000;
 /** A shard that has changed is counted again after this delay, which grows with the cost of counting it. */
 const RECOUNT_MS_PER_SPAN = 5_000;
-/** A span below both limits has reached the end of the shard, unless most of its rows have expired. */
+/**
+ * A span below both limits is *short*: it has reached the end of the shard, unless most of its rows have expired. The
+ * limits are half of those at which the storage engine ends a span (native/core/src/store/shard/live_bytes.rs).
+ */
 const SHORT_SPAN = { keys: 8_192, bytes: 2 * MiB };
 /**
  * A pass ends after this many consecutive short spans. That is enough to get through four million consecutive rows that

@@ -14,7 +14,8 @@ import type { InternalClient } from '../internal-client.js';
 import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
 import { hasUnknownShards } from './availability.js';
-import { countLocalShards, listShards } from './shard-list.js';
+import { countLocalShards } from './local-shard-counts.js';
+import { listShards } from './shard-list.js';
 import type { ShardUsageMonitor } from './shard-usage.js';
 import {
   type FullClusterStatus,
@@ -26,10 +27,9 @@ import {
 import type { VitalSigns } from './vital-signs.js';
 
 const STATUS_TIMEOUT_MS = 1_000;
-const EMPTY_BYTES = new Uint8Array(0);
 /** The body of a status request to a peer is empty, or this one byte if the response should include `shardUsage`. */
 const WITH_USAGE = 1;
-const REPLICA_FAULTS_MAX = 32;
+const REPLICA_FAULTS_LISTED_MAX = 32;
 
 interface StatusCollectorDeps extends NodeDeps<'cluster' | 'stateMachine' | 'network' | 'clock'> {
   readonly client: InternalClient;
@@ -120,7 +120,7 @@ export class StatusCollector {
     const { isStopped } = this.#deps.cluster;
     const vitals = isStopped ? undefined : this.#deps.vitals?.read();
     const { blockedSplits = [], blockedTransactions = [] } = isStopped ? {} : this.#deps.shardProblems();
-    const replicaFaults = isStopped ? [] : this.#deps.cluster.replicaFaults.slice(0, REPLICA_FAULTS_MAX);
+    const replicaFaults = isStopped ? [] : this.#deps.cluster.replicaFaults.slice(0, REPLICA_FAULTS_LISTED_MAX);
     return {
       ...this.localStatus(),
       ...(replicaFaults.length > 0 && { replicaFaults }),
@@ -252,7 +252,7 @@ export class StatusCollector {
     const unreachableStatus = unreachableNodeStatus(id, cluster.clientAddressOf(id), cluster.membership.addressOf(id));
     // The status shows what this node reaches directly, so the request must not go through a relay.
     if (!network.connected(id)) return Promise.resolve(unreachableStatus);
-    const request = withUsage ? Uint8Array.of(WITH_USAGE) : EMPTY_BYTES;
+    const request = withUsage ? Uint8Array.of(WITH_USAGE) : new Uint8Array(0);
     const frame = encodeFrame(FRAME.status, META_GROUP, /* requestId */ 0, /* deadlineMs */ 0, request);
     const decode = (body: Uint8Array): FullNodeStatus => JSON.parse(decodeStatusReply(body)) ?? unreachableStatus;
     return this.#deps.client
