@@ -61,7 +61,7 @@ interface CrossShardBatch {
   readonly ranges: readonly CountedRange[];
   /** The start time in the batch's lock priority. It stays the same in all attempts. */
   readonly startedAtUnixMs: number;
-  /** Infinity until the first attempt. An attempt that ends in a moving lock queue does not count. */
+  /** Infinity until the first attempt. Reset if an attempt times out in a lock queue that is still advancing. */
   firstAttemptAt: number;
   nextAttemptAt: number;
   /**
@@ -267,7 +267,7 @@ export class Coordinator implements ResponseInterceptor {
     return ranges.length === 0 ? { keys } : planRangeLocks(keys, ranges, this.#deps.steps.shardStarts);
   }
 
-  /** The only entry for an attempt's events. An event that an effect raises synchronously waits for its turn. */
+  /** Handles all events of an attempt. An event that an effect raises synchronously waits behind the current one. */
   #dispatch(attempt: RunningAttempt, event: AttemptEvent): void {
     const { replica } = this.#deps;
     if (attempt.events.push(event) > 1) return;
@@ -366,7 +366,7 @@ export class Coordinator implements ResponseInterceptor {
       // For example, the disk is full. The decide step would fail too, so release the lock now.
       if (result === 'refused') this.#abort(lock);
     });
-    // If one of these fails, the requests that need its pages are retried.
+    // If the import of a fetch step's pages fails, the requests that need those pages are retried.
     for (const value of lock.pages) this.#proposeStep(createCommand(COMMAND.import, '', value, { term }));
   }
 
@@ -387,7 +387,8 @@ export class Coordinator implements ResponseInterceptor {
   }
 
   /**
-   * Puts batches back at the front of the queue. Those with keys in `blockingShard` back off, unless its queue moves.
+   * Puts batches back at the front of the queue. Those with keys in `blockingShard` back off, unless the lock queue of
+   * that shard is advancing.
    */
   #retry(batches: readonly CrossShardBatch[], blockingShard: number, isQueueMoving: boolean): void {
     const { random, steps } = this.#deps;

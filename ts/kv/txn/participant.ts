@@ -35,21 +35,21 @@ export class Participant implements ResponseInterceptor {
   readonly #pendingPrepares = new Map<PendingRequest, LockRequest>();
   /** The granted locks by name. */
   readonly #grantedLocks = new Map<string, GrantedLock>();
-  /** The latest prepare or fetch step, while it waits to be put into the next log entry. Null once it is in the log. */
-  #unproposedPrepare: PendingRequest | null = null;
-  /** An index at or after the log entry of the latest prepare or fetch step. */
-  #lastPrepareIndex = 0;
+  /** The latest *read step* (prepare or fetch), while it waits for the next log entry. Null once it is in the log. */
+  #unproposedReadStep: PendingRequest | null = null;
+  /** An index at or after the log entry of the latest read step. */
+  #lastReadStepIndex = 0;
 
   constructor(deps: ParticipantDeps) {
     this.#deps = deps;
   }
 
   get isIdle(): boolean {
-    return this.#pendingPrepares.size + this.#grantedLocks.size === 0 && this.#arePreparesApplied;
+    return this.#pendingPrepares.size + this.#grantedLocks.size === 0 && this.#areReadStepsApplied;
   }
 
-  get #arePreparesApplied(): boolean {
-    return this.#unproposedPrepare === null && this.#deps.replica.appliedIndex >= this.#lastPrepareIndex;
+  get #areReadStepsApplied(): boolean {
+    return this.#unproposedReadStep === null && this.#deps.replica.appliedIndex >= this.#lastReadStepIndex;
   }
 
   /** Queues a prepare step for its keys, and proposes it once they are granted. Its priority stays out of the log. */
@@ -102,7 +102,7 @@ export class Participant implements ResponseInterceptor {
    */
   proposeRead(frame: Uint8Array, pending: PendingRequest): void {
     if (!canPropose(this.#deps.replica) || pending.releaseIfAbandoned()) rejectLockConflict(pending);
-    else if (this.#deps.writes.propose(frame, pending)) this.#unproposedPrepare = pending;
+    else if (this.#deps.writes.propose(frame, pending)) this.#unproposedReadStep = pending;
   }
 
   /** Handles a resolve step, which applies one chunk of a transaction's writes. */
@@ -132,9 +132,9 @@ export class Participant implements ResponseInterceptor {
    * Called when `requests` no longer wait to be proposed: they are in the log at or before `index`, or will never be.
    */
   onProposed(index: number, requests: readonly PendingRequest[]): void {
-    if (this.#unproposedPrepare === null || !requests.includes(this.#unproposedPrepare)) return;
-    this.#unproposedPrepare = null;
-    this.#lastPrepareIndex = index;
+    if (this.#unproposedReadStep === null || !requests.includes(this.#unproposedReadStep)) return;
+    this.#unproposedReadStep = null;
+    this.#lastReadStepIndex = index;
   }
 
   /**
@@ -145,7 +145,7 @@ export class Participant implements ResponseInterceptor {
     for (const [name, { index }] of this.#grantedLocks)
       if (index <= this.#deps.replica.appliedIndex && !openLocks.has(name)) this.#releaseLock(name);
       else this.#sendWoundIfNeeded(name);
-    // A timeout would not tell the coordinator that the queue moves, so respond early enough to arrive before it.
+    // A timeout would not tell the coordinator that the lock queue is advancing, so respond before the step times out.
     const expiresSoon = this.#deps.clock.now() + this.#deps.steps.timeoutMs / 2;
     for (const [pending, { hasAdvanced, blockers }] of this.#pendingPrepares)
       if (pending.releaseIfAbandoned()) rejectLockConflict(pending);
@@ -159,7 +159,7 @@ export class Participant implements ResponseInterceptor {
     for (const [pending] of prepares) if (!pending.isDispatched) rejectLockConflict(pending);
     for (const [, lockRequest] of prepares) this.#deps.lockQueue.remove(lockRequest);
     for (const name of this.#grantedLocks.keys()) this.#releaseLock(name);
-    this.#lastPrepareIndex = 0;
+    this.#lastReadStepIndex = 0;
   }
 }
 

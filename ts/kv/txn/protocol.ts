@@ -51,8 +51,8 @@ export interface TxnLock {
 }
 
 /**
- * A lock that a participant has granted, with its read set. If the pages of Redis collections do not fit into that,
- * fetch steps read them under the same lock. `pages` has their payloads.
+ * A lock that a participant has granted, with its read set. If the pages of Redis collections do not fit into the read
+ * set, fetch steps read them under the same lock. `pages` has their payloads.
  */
 export type PreparedLock = TxnLock & PreparedReadSet & { readonly pages: Uint8Array[] };
 
@@ -79,7 +79,7 @@ interface ShardKeys {
   /** The keys of the latest prepare step. It may lock only the first few, and further steps then lock the remainder. */
   requestedKeys: string[];
   readonly locks: PreparedLock[];
-  /** A `released` shard has given up its locks, and also gives up that of a prepare step that is still outstanding. */
+  /** `released` means that the locks are given up, including any that an outstanding prepare step may still grant. */
   state: 'unrequested' | 'waiting' | 'locked' | 'released';
 }
 

@@ -17,7 +17,10 @@ export const QUEUE_MOVING = new EraftError('ERAFT_KEY_QUEUED', 'older transactio
 
 /** Stands for a shard that is missing from the shard map. No group has this id, so it never has a leader. */
 const UNKNOWN_GROUP = 0;
+const STEP_TIMEOUT_MS_MIN = 1_000;
+const STEP_TIMEOUTS_PER_LOCK_WAIT = 3;
 
+/** Finds the shards to which steps must go, and sends the steps with their timeouts. */
 export class StepSender {
   readonly #client: InternalClient;
   readonly #cluster: ClusterView;
@@ -29,7 +32,7 @@ export class StepSender {
 
   /** The timeout of a step. A transaction also keeps trying to lock the keys of one shard for this long. */
   get timeoutMs(): number {
-    return Math.max(1_000, this.#cluster.electionTimeoutMs);
+    return Math.max(STEP_TIMEOUT_MS_MIN, this.#cluster.electionTimeoutMs);
   }
 
   /**
@@ -37,7 +40,7 @@ export class StepSender {
    * of it takes several round trips, and an attempt that fails loses all its locks.
    */
   get lockWaitMs(): number {
-    return 3 * this.timeoutMs;
+    return STEP_TIMEOUTS_PER_LOCK_WAIT * this.timeoutMs;
   }
 
   /** Returns the shard that has `key`, or `UNKNOWN_GROUP`. */
