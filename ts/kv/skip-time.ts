@@ -14,8 +14,9 @@ interface SkipTimeDeps extends NodeDeps<'stateMachine'> {
 }
 
 /**
- * Resolves when every shard has committed an entry with the new time. That entry renews the recording of changes. It
- * must be the first one, because a change after the recording has lapsed would end all watches.
+ * Resolves when every shard has committed an entry with the new time. The entry holds a `retainChanges` command,
+ * because the skip may make the recording of changes lapse. No other write may come first: an unrecorded change would
+ * end all watches.
  *
  * @param advanceWallClock - Called at the moment of the skip. Otherwise the skip would also count as downtime.
  */

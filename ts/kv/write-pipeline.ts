@@ -20,7 +20,9 @@ import type { LoadMeter } from './split/load-meter.js';
 
 /** The size of the writes that may be in flight however little room the disks have. */
 const IN_FLIGHT_BYTES_MIN = 2 * MiB;
-/** A frame of this size, such as a lock renewal, does not wait for the writes in flight. */
+/** A write takes space in both the log and the store. This factor allows for twice as much. */
+const ROOM_PER_BYTE_IN_FLIGHT = 4;
+/** A frame of at most this size, such as a lock renewal, is accepted however much room the writes in flight need. */
 const SMALL_FRAME_BYTES = 1 * KiB;
 /** While writes are paced, a write is rejected if it would wait longer than this, or a small one twice as long. */
 const PACING_DELAY_MS_MAX = 1_000;
@@ -164,8 +166,8 @@ export class LeaderWritePipeline {
   }
 
   /**
-   * Returns the batch to propose while disks lack room (growth.ts). If it has a refused command but no session, no
-   * later batch depends on it, so this rejects the whole request and returns undefined.
+   * Returns the batch to propose while disks lack room (growth.ts). If the batch has a refused command but no session,
+   * no later batch depends on it, so the whole request is rejected, and the result is undefined.
    */
   #withoutRefusedData(body: Uint8Array, pending: PendingRequest): Uint8Array | undefined {
     const restricted = this.#deps.growth.restrict(body);
@@ -179,10 +181,13 @@ export class LeaderWritePipeline {
     return restricted.body;
   }
 
-  /** The measured room does not reflect the writes in flight, which will take space in both the log and the store. */
+  /** Returns whether the writes in flight, which the measured room does not reflect yet, may use up that room. */
   #mayExhaustRoom(frame: Uint8Array): boolean {
     const { proposalPool, growth } = this.#deps;
-    return frame.length > SMALL_FRAME_BYTES && !growth.hasRoomFor(4 * (proposalPool.used - IN_FLIGHT_BYTES_MIN));
+    return (
+      frame.length > SMALL_FRAME_BYTES &&
+      !growth.hasRoomFor(ROOM_PER_BYTE_IN_FLIGHT * (proposalPool.used - IN_FLIGHT_BYTES_MIN))
+    );
   }
 
   /** A long queue would delay lock renewals, and the writes of log time for which some reads wait. */

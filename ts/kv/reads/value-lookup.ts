@@ -4,6 +4,10 @@ import { LIMITS } from '../../base/limits.js';
 import { readU64 } from '../../proto/table-reader.js';
 import { CACHED_HEADER_BYTES, type KvStateMachine, type Lookup } from '../../storage/index.js';
 
+/** The fields of the header that precedes a value (see `CACHED_HEADER_BYTES`). */
+const REVISION_OFFSET = 0;
+const EXPIRES_AT_OFFSET = 8;
+
 /** How a read gets the latest committed writes: under the group's lease, on its only voter, or not at all. */
 export type Freshness =
   | { readonly kind: 'leased' }
@@ -33,12 +37,12 @@ export class ValueLookup {
 
   /** The revision of the value that `read` has just returned. */
   get revision(): number {
-    return readU64(this.#valueBuffer, 0);
+    return readU64(this.#valueBuffer, REVISION_OFFSET);
   }
 
   /** The log time at which the value that `read` has just returned expires, if it does. */
   get expiresAt(): number | undefined {
-    return readU64(this.#valueBuffer, 8) || undefined;
+    return readU64(this.#valueBuffer, EXPIRES_AT_OFFSET) || undefined;
   }
 
   /** Selects the key to read. Returns false if it is empty or too long. */

@@ -61,7 +61,7 @@ export class ChangeFeed {
   readonly #readExecutor: ReadExecutor;
   readonly #pool: Pool;
   readonly #watchers = new WatcherSet();
-  /** By the position from which a page is read. */
+  /** Paces the reads of pages, which it groups by their position in the change log. */
   readonly #pacer: FanOutPacer<number>;
   /** The end of the change log at the last scan. */
   #endPosition = 0;
