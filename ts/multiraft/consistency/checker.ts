@@ -31,16 +31,17 @@ import { checkAgeMs } from './verdict.js';
 
 /** A check is due after this part of `checkIntervalMs`. The remainder is the time that it has to complete. */
 const DUE_FRACTION = 0.75;
-/**
- * The delays before the first background check after startup, and before an incomplete one is repeated. Each is at most
- * an eighth of `checkIntervalMs`.
- */
+/** No delay before a background check exceeds this part of `checkIntervalMs`. */
+const DELAY_FRACTION_MAX = 1 / 8;
+/** The delays before the first background check after startup, and before an incomplete check is repeated. */
 const STARTUP_DELAY_MS = 600_000;
 const RETRY_DELAY_MS = 3_600_000;
 /** The delay between the attempts of a rebuild doubles from this to `RETRY_DELAY_MS`, because each reads all data. */
 const REBUILD_DELAY_MS = 5_000;
 /** A node starts at most one background check in this time, because each one ends with a log entry. */
 const START_INTERVAL_MS = 1_000;
+/** How often a node looks for stored rebuilds that are not running. */
+const RESUME_INTERVAL_MS = 1_000;
 /** An operator's check, or the result of a rebuild, is dropped if no client has polled for this long. */
 const ABANDONED_MS = 30_000;
 
@@ -185,7 +186,7 @@ export class ConsistencyChecker {
 
   /** Starts the stored rebuilds that are not running. */
   #resumeRebuilds(now: number): void {
-    this.#nextResumeAt = now + START_INTERVAL_MS;
+    this.#nextResumeAt = now + RESUME_INTERVAL_MS;
     for (const replica of this.#options.scheduler.all) {
       if (!replica.isEstablishedLeader || replica.isQuarantined) continue;
       if (this.#operations.get(replica.groupId)?.request === undefined) this.#resumeRebuild(replica, now);
@@ -270,9 +271,9 @@ export class ConsistencyChecker {
     this.#operations.delete(replica.groupId);
   }
 
-  /** Caps a delay at an eighth of `checkIntervalMs`, unless that is zero, which disables background checks. */
+  /** Applies `DELAY_FRACTION_MAX`, unless `checkIntervalMs` is zero, which disables background checks. */
   #limitDelay(delayMs: number): number {
-    return Math.min(delayMs, (this.#options.checkIntervalMs || Number.POSITIVE_INFINITY) / 8);
+    return Math.min(delayMs, (this.#options.checkIntervalMs || Number.POSITIVE_INFINITY) * DELAY_FRACTION_MAX);
   }
 }
 

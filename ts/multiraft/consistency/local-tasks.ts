@@ -95,7 +95,7 @@ export class LocalTasks {
     const isDiskStalled = now - (this.#stepStartedAt ?? now) > WAIT_MS_MAX;
     for (const task of this.#tasks.values()) {
       if (task.replica.isStopped || now - task.lastRequestAt > ABANDONED_AFTER_MS) this.#drop(task);
-      // A store is discarded earlier in the same tick, and takes its digests with it.
+      // `StoreRepair` may have discarded the store earlier in this tick, and with it the digests in progress.
       else if (task.state !== 'archiving' && !task.replica.damage.isIntact) this.#finish(task, failed(DAMAGED));
       else if (task.state === 'waiting' && now - task.createdAt > WAIT_MS_MAX)
         this.#finish(task, failed('the replica is too far behind'));

@@ -107,11 +107,11 @@ export class Procedure {
     const check = { shard, outcome, index, diverged: verdict.diverged.map(nodeOf), replicas };
     const level = ({ consistent: 'debug', incomplete: 'warn', diverged: 'error', disputed: 'error' } as const)[outcome];
     this.#options.logger[level]('compared the replicas of a shard', { ...check });
-    return (yield* this.#record({ type: 'verdict', verdict }, isCurrent)) ? check : undefined;
+    return (yield* this.#commitChange({ type: 'verdict', verdict }, isCurrent)) ? check : undefined;
   }
 
   /** Commits the change, unless the configuration already has it. Returns false if the group has changed first. */
-  *#record(change: RequestedChange, isCurrent: () => boolean): Steps<boolean> {
+  *#commitChange(change: RequestedChange, isCurrent: () => boolean): Steps<boolean> {
     let isRecorded: boolean | undefined;
     let isWanted = true;
     const done = (outcome: unknown): void => {
@@ -148,11 +148,11 @@ export class Procedure {
    */
   *rebuild(node: number, from: number | undefined): Steps<ShardCheck> {
     const change = rebuildChange(this.#replica, node, from);
-    const store = (rebuild: StoredRebuild | undefined) => this.#record({ ...change, rebuild }, () => true);
+    const store = (rebuild: StoredRebuild | undefined) => this.#commitChange({ ...change, rebuild }, () => true);
     this.archive = change.rebuild.archive;
     yield* store(change.rebuild);
     try {
-      const check = yield* this.#rebuild(change.replica, from);
+      const check = yield* this.#attemptRebuild(change.replica, from);
       yield* store(undefined);
       return check;
     } catch (error) {
@@ -166,7 +166,7 @@ export class Procedure {
     }
   }
 
-  *#rebuild(member: ReplicaId, from: number | undefined): Steps<ShardCheck> {
+  *#attemptRebuild(member: ReplicaId, from: number | undefined): Steps<ShardCheck> {
     const shard = this.#replica.groupId;
     const node = nodeOf(member);
     const leader = nodeOf(this.#replica.replicaId);
@@ -195,7 +195,10 @@ export class Procedure {
       if (task?.status.kind !== 'archived')
         throw rebuildError(shard, node, `its old data cannot be kept: ${problemOf(task?.status)}`);
       this.archive = task.status.path;
-      yield* this.#record({ type: 'rebuild', replica: member, rebuild: { from, archive: this.archive } }, () => true);
+      yield* this.#commitChange(
+        { type: 'rebuild', replica: member, rebuild: { from, archive: this.archive } },
+        () => true,
+      );
     }
     this.#options.logger.warn('rebuilding a replica', { group: shard, peer: node, archive: this.archive });
     yield* this.#replaceState(member);
