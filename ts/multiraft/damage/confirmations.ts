@@ -90,7 +90,10 @@ export class Confirmations {
     this.#byGroup.set(confirmation.group, [...others, { ...confirmation, receivedAt: this.#options.clock.now() }]);
   }
 
-  /** Returns whether a confirmation that `accepts` allows, with those of any later splits, covers the local keys. */
+  /**
+   * Returns whether all keys of the local replica are confirmed. That takes a confirmation for which `accepts` returns
+   * true, and one for each shard that the confirming replica has split off but the local replica has not.
+   */
   coversLocalRange(group: number, accepts: (confirmation: CopyConfirmation) => boolean): boolean {
     // Any copy of a new shard is later than the local one, and no step in that shard relies on this node.
     const isConfirmed = (shard: ShardDescriptor) => this.ofShard(shard).length > 0;

@@ -15,7 +15,10 @@ export const NOTICE_LIFETIME_MS = 2_000;
 const CONNECT_WAIT_MS = 5_000;
 /** A replica that applies nothing takes entries until the node's logs reach this multiple of their limit. */
 const BACKLOG_LIMIT_FACTOR = 2;
-/** One that waits for a snapshot, and that no quorum needs, stops once the logs exceed this part of the disk's room. */
+/**
+ * A replica that waits for a snapshot, and that no quorum needs, stops taking entries once the node's logs exceed this
+ * part of the disk's room.
+ */
 const BACKLOG_ROOM_FRACTION = 1 / 32;
 
 export type DataState =

@@ -59,7 +59,7 @@ export class Scrubber {
     storage.damage.scrub(replica.groupId, tag);
   }
 
-  /** Reads one replica, once for each `id`. Returns true once that has found no damage. */
+  /** Starts to read one replica, once for each `id`. Returns true once the read has found it intact. */
   verify(replica: Replica, id: number): boolean {
     const previous = this.#requests.get(replica);
     if (previous?.id === id) return previous.isIntact;
@@ -75,8 +75,9 @@ export class Scrubber {
 
   /** @param range - The response of `DamageStore.scrub`: length of the first key u32, first key, end key. */
   #onDamaged(group: number, range: Uint8Array): void {
-    const firstEnd = 4 + u32At(range, 0);
-    const keys = formatRange({ first: range.subarray(4, firstEnd), end: range.subarray(firstEnd) });
+    const firstStart = Uint32Array.BYTES_PER_ELEMENT;
+    const firstEnd = firstStart + u32At(range, 0);
+    const keys = formatRange({ first: range.subarray(firstStart, firstEnd), end: range.subarray(firstEnd) });
     if (!this.damagedKeys.has(group)) this.#options.logger.error('a key range is damaged', { group, keys });
     this.damagedKeys.set(group, keys);
   }

@@ -5,12 +5,17 @@ import type { StorageProgress } from '../../storage/index.js';
 import type { LinkMonitor } from '../peers/link-monitor.js';
 import type { Replica } from '../replica.js';
 
+/**
+ * Space may return by itself, so the node first waits for about as long as a slow rebuild would take: this time, plus
+ * the time to receive its shards at `REBUILD_BYTES_PER_MS`.
+ */
 const DELAY_MS_MIN = 5_000;
-/** Space may return by itself, so the node first waits for about as long as a slow rebuild would take. */
 const REBUILD_BYTES_PER_MS = 10_000;
 
 /** Each earlier rebuild multiplies the delay by this, in case the estimates are wrong. */
 const BACKOFF_FACTOR = 4;
+/** If the room exceeds this multiple of the store's size, discarding the store would gain little space. */
+const ROOM_FACTOR_MAX = 2;
 
 interface StaleStoreOptions {
   readonly nodeId: number;
@@ -47,9 +52,8 @@ export class StaleStoreDetector {
   #bytesToRebuild(): number | undefined {
     const { nodeId, replicas, shardMap, links, progress } = this.#options;
     const { diskFull, storeBytes, roomBytes, reserveBytes, isReserveLow } = progress();
-    // Discarding a store that is small compared to the room would gain little space.
-    if (diskFull || roomBytes > 2 * storeBytes || !replicas().some((replica) => replica.lacksSpaceToCatchUp)) return;
-    if (!shardMap.isComplete) return;
+    if (diskFull || roomBytes > ROOM_FACTOR_MAX * storeBytes) return undefined;
+    if (!replicas().some((replica) => replica.lacksSpaceToCatchUp) || !shardMap.isComplete) return undefined;
     const sizes = shardMap.shards
       .filter(({ nodes, learners }) => nodes.includes(nodeId) || learners.includes(nodeId))
       .map(({ bytes }) => SHARD_SIZE_MARGIN * bytes);

@@ -323,7 +323,7 @@ export class StoreRepair {
     const confirmation = this.confirmCopy(request);
     if (confirmation === undefined) return;
     this.#options.controlMessages.send(node, confirmation);
-    replica.applyNow(); // the next request may be for the same step, if this index is too low
+    replica.applyNow(); // if the confirmed index is too low, the peer asks again and needs a higher one
   }
 
   /**
@@ -349,8 +349,9 @@ export class StoreRepair {
   }
 
   /**
-   * Responds as the group's leader. Returns true once this node has read all its data, after the peer's request first
-   * arrived. Reading one shard at a time would not suffice, because the shard may split in between.
+   * Starts a scrub for a peer's discard, and sends `DiscardSources` if the replica leads. Returns true once this node
+   * has read all its data, after the peer's request first arrived. Reading only the requested shard would not suffice,
+   * because the shard may split in between.
    */
   #prepareForDiscard(node: number, id: number, replica: Replica): boolean {
     const { clock, controlMessages } = this.#options;
@@ -368,22 +369,24 @@ export class StoreRepair {
  * Returns the leader's response to `node`, or undefined if the replica does not lead or has to commit an entry first.
  *
  * A damaged store takes no snapshot, so a leader whose quorum needs one commits nothing before a discard. It then
- * responds to every node, because two nodes may each need a snapshot in one group, and a response in the other's.
+ * responds to every node, because two nodes could otherwise wait for each other: each needs a snapshot in one group,
+ * and a response in the group in which the other node needs a snapshot.
  *
- * An earlier leader's end of a joint configuration might still commit, so the outgoing voters are left out, unless the
- * node cannot have confirmed that step, or the step cannot have begun. Any other removed replica would be retained.
+ * Until this leader has committed an entry, an earlier leader's entry that ends a joint configuration might still
+ * commit, and remove the outgoing voters. They are therefore not named as sources, unless `node` cannot have confirmed
+ * its copy for their removal, or the removal cannot have begun. Any other removed replica would be retained.
  */
 function discardSourcesOf(replica: Replica, id: number, node: number): DiscardSources | undefined {
   const { groupId: group, term, termStartIndex, commitIndex, latestConf, conf } = replica;
   if (termStartIndex === undefined) return undefined;
-  const isEstablished = commitIndex >= termStartIndex;
+  const hasCommittedInTerm = commitIndex >= termStartIndex;
   const needsSnapshot = (member: number): boolean => replica.needsSnapshot(member);
-  if (!isEstablished && !latestConf.allVoters.some(needsSnapshot)) return undefined;
+  if (!hasCommittedInTerm && !latestConf.allVoters.some(needsSnapshot)) return undefined;
   if (node === nodeOf(replica.replicaId) && mustSendSnapshotFirst(replica)) return undefined;
   // A member that needs a snapshot lacks a compacted entry, and so any configuration after the committed one.
   const mayQuorumHaveConf = latestConf.voteResult((voter) => !needsSnapshot(voter)) === 'won';
   const mayHaveConfirmedEnd = isJoint(conf) || (mayQuorumHaveConf && !needsSnapshot(replicaOnNode(conf, node)));
-  const voters = isEstablished || !mayHaveConfirmedEnd ? latestConf.allVoters : latestConf.voters;
+  const voters = hasCommittedInTerm || !mayHaveConfirmedEnd ? latestConf.allVoters : latestConf.voters;
   const members = [...new Set([...voters, ...latestConf.learners])];
   return {
     type: 'discardSources',
