@@ -105,7 +105,10 @@ export class EventLoop {
   // Why:     the service runs the same step as in a turn. Every change that this step depends on is made in a turn, or
   //          requests one. In the latter case the reads are left to that turn.
   // Tested:  test/unit/kv/read-rounds.test.ts
-  /** Called after a frame with read rounds. Sends the echoes that it asked for, and serves what its echoes confirm. */
+  /**
+   * Called after a peer's frame with ReadIndex rounds. Sends the responses (*echoes*) to the peer's rounds. If the
+   * frame had echoes of this node's rounds, serves the reads that they confirm.
+   */
   afterReadRounds(hasEchoes: boolean): void {
     const { scheduler, readRoundOutbox, network, fail } = this.#components;
     try {

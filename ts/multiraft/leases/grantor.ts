@@ -46,7 +46,7 @@ export class LeaseGrantor {
   #leases: Lease[] = [];
   /** For each slow member, the time until which it gets no lease. */
   readonly #backoffUntil = new Map<ReplicaId, number>();
-  /** The `holderId` of each member's last return, so that a request which awaits its ReadIndex round is refused. */
+  /** The holder that last returned each member's lease. Its requests that still await a ReadIndex round are refused. */
   readonly #returned = new Map<ReplicaId, number>();
   #expiryTimer: Timer | undefined;
 

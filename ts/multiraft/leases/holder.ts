@@ -13,6 +13,7 @@ import type { LeaseStore } from '../../storage/index.js';
 const USABLE_FRACTION = 0.8;
 /** A lease that is in use is renewed this often per duration, so that it survives the loss of one renewal. */
 const RENEWALS_PER_DURATION = 3;
+/** Limits the requests of a replica whose reads keep asking for a lease that the leader does not grant. */
 const REQUESTS_PER_DURATION_MAX = 4;
 /** A lease is renewed for this long after its last read, so that reads stay local even if they are rare. */
 const RENEW_AFTER_READ_MS = 2_000;

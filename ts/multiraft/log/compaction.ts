@@ -46,8 +46,9 @@ export class LogCompactor {
   #requestedIndex = 0; // The applied index at the last call of `request`, or zero if no request is pending.
   /** The size of this replica's log, as last added to the node's totals in `logUsage`. */
   #bytes = 0;
-  #retainedBytes = 0;
   #entryCount = 0;
+  /** The part of `#bytes` that is kept for followers that are receiving a snapshot. */
+  #retainedBytes = 0;
   #compactionTarget = 0; // the highest index up to which the storage was asked to compact
   #lastCheckAt = Number.NEGATIVE_INFINITY;
   #lastFlushCount = -1; // the store's flush count at the last check
@@ -91,7 +92,7 @@ export class LogCompactor {
     const isCrowding = this.#isCrowdingDisk(disk);
     // Snapshot transfers raise the limit only as far as the disk space allows.
     const factor = diskFull || isCrowding ? 1 : logLimitBytes(limits, disk, logUsage, logLimitFactor) / limitBytes;
-    // Neither a flush nor the compaction of other groups would free the entries that are retained for them.
+    // Neither a flush nor the compaction of other groups would free the entries that are retained for snapshots.
     this.#setRetainedBytes(factor > 1 && logUsage.bytes <= factor * limitBytes ? raft.bytesAfter(retainAfterIndex) : 0);
     const maxLogBytes = isCrowding ? Math.min(limitBytes, CROWDING_RESERVE_FRACTION * disk.reserveBytes) : limitBytes;
     const target = compactionIndex({
