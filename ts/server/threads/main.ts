@@ -103,7 +103,7 @@ class ListenerThread {
 
   #serve(node: ServedNodeCopy): void {
     this.#storage.attach(node.storageToken);
-    const service = RemoteService.create(node, {
+    const service = new RemoteService(node, {
       link: this.#link,
       data: this.#data,
       storage: this.#storage,

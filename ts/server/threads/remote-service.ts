@@ -21,7 +21,7 @@ import { FrameRelay } from './frame-relay.js';
 import type { ListenerThreadData, MirroredState, RaftThreadMethods, ServedNodeCopy } from './protocol.js';
 
 const POLL_MS = 100;
-/** Beyond this, reads are sent as requests, which count towards the node's limits. */
+/** While this many read barriers are pending, reads are sent as requests, which count towards the node's limits. */
 const PENDING_BARRIERS_MAX = 1_024;
 /** If the Raft thread has sent no state for this long, the probes fail, as they would without listener threads. */
 const SILENCE_MS_MAX = 5_000;
@@ -43,20 +43,24 @@ interface RemoteServiceDeps {
   readonly poolCapacity: () => SendCapacity;
 }
 
-export class RemoteService implements Omit<ListenerService, keyof ServedNodeState> {
+export class RemoteService implements ListenerService {
   readonly access: AccessControl;
   readonly frames: FrameRelay;
   readonly cachedReads: DirectReadQueue;
-  readonly reports: Reports = { metrics: this.#shared('metrics'), trend: this.#shared('trend') };
-  /** The node also lets a caller join the collection in progress. */
-  readonly clusterStatus = this.#shared('clusterStatus', 'running');
-  readonly nodeStatuses = this.#shared('nodeStatuses');
-  readonly safeToStop = this.#shared('safeToStop');
-  readonly snapshots = { compact: this.#shared('compact') };
+  readonly reports: Reports = { metrics: this.#sharedCall('metrics'), trend: this.#sharedCall('trend') };
+  /** A caller joins the call in progress, as it does in `KvService.clusterStatus`. */
+  readonly clusterStatus = this.#sharedCall('clusterStatus', 'running');
+  readonly nodeStatuses = this.#sharedCall('nodeStatuses');
+  readonly safeToStop = this.#sharedCall('safeToStop');
+  readonly snapshots = { compact: this.#sharedCall('compact') };
   readonly eventLog: ListenerService['eventLog'] = {
     list: (filter, caller) => this.#listEvents(filter, caller?.isPermitted(ADMIN) ?? true),
   };
-  readonly #listEvents = this.#shared('listEvents');
+  // Redis commands read these parts of the state, so `setState` copies them to fields. The other parts have getters.
+  shardCount!: number;
+  isAnyDiskFull!: boolean;
+  costBudgets!: ServedNodeState['costBudgets'];
+  readonly #listEvents = this.#sharedCall('listEvents');
   readonly #link: ThreadLink<RaftThreadMethods>;
   readonly #clock: Clock;
   /** Undefined if access control is disabled. */
@@ -66,13 +70,14 @@ export class RemoteService implements Omit<ListenerService, keyof ServedNodeStat
   #lastBackupId = 0;
   #pendingBarriers = 0;
 
-  private constructor({ accounts, state }: ServedNodeCopy, deps: RemoteServiceDeps) {
+  constructor({ accounts, state }: ServedNodeCopy, deps: RemoteServiceDeps) {
     const { link, data, storage, clock, logger, poolCapacity } = deps;
     this.#link = link;
     this.#clock = clock;
     this.#state = state;
     const costBudget = (): number => this.#state.access.costBudget;
-    this.#accounts = accounts && new Accounts(undefined, clock, () => this.#unixMs, costBudget, accounts.maxAgeMs);
+    this.#accounts =
+      accounts && new Accounts(undefined, clock, () => this.#estimatedUnixMs, costBudget, accounts.maxAgeMs);
     this.access = new AccessControl(
       this.#accounts?.policyWith(() => this.#state.access.acceptsCertificates) ?? ALLOW_ALL_POLICY,
       new AuditLog(logger, clock, (event) => link.notify('recordEvent', event)),
@@ -86,23 +91,61 @@ export class RemoteService implements Omit<ListenerService, keyof ServedNodeStat
       meterReads: (...args) => link.notifyLatest('meter', 'meterReads', ...args),
     });
     if (accounts !== undefined) this.setAccounts(accounts);
+    this.setState(state);
+    this.#poll();
   }
 
-  /** Returns a service that has the fields of the latest `ServedNodeState` as its own. */
-  static create(node: ServedNodeCopy, deps: RemoteServiceDeps): RemoteService & ListenerService {
-    const service = new RemoteService(node, deps);
-    service.setState(node.state);
-    service.#poll();
-    return service as RemoteService & ServedNodeState;
+  get nodeId(): number {
+    return this.#state.nodeId;
+  }
+
+  get clientAddress(): string | undefined {
+    return this.#state.clientAddress;
+  }
+
+  get isStopped(): boolean {
+    return this.#state.isStopped;
+  }
+
+  get role(): ServedNodeState['role'] {
+    return this.#state.role;
+  }
+
+  get leader(): ServedNodeState['leader'] {
+    return this.#state.leader;
+  }
+
+  get leaderNotice(): LeaderNotice {
+    return this.#state.leaderNotice;
+  }
+
+  get canReachLeader(): boolean {
+    return this.#state.canReachLeader;
+  }
+
+  get reachesQuorum(): boolean {
+    return this.#state.reachesQuorum;
+  }
+
+  get notReadyReason(): string | undefined {
+    return this.#state.notReadyReason;
+  }
+
+  get notReplicatingReason(): string | undefined {
+    return this.#state.notReplicatingReason;
+  }
+
+  get isSplit(): boolean {
+    return this.#state.isSplit;
   }
 
   setState(state: MirroredState): void {
     const hasNewLeader = JSON.stringify(state.leaderNotice) !== JSON.stringify(this.#state.leaderNotice);
-    const { access, ...fields } = state;
     this.#state = state;
-    // This is how the service gets the fields of `ServedNodeState`, and `isStopped`.
-    Object.assign(this, fields);
-    this.#accounts?.markConfirmed(access.confirmedAt);
+    this.shardCount = state.shardCount;
+    this.isAnyDiskFull = state.isAnyDiskFull;
+    this.costBudgets = state.costBudgets;
+    this.#accounts?.markConfirmed(state.access.confirmedAt);
     if (hasNewLeader) for (const listener of this.#leaderListeners) listener(state.leaderNotice);
   }
 
@@ -114,7 +157,7 @@ export class RemoteService implements Omit<ListenerService, keyof ServedNodeStat
   #poll(): void {
     this.#clock.after(POLL_MS, () => this.#poll());
     if (this.#accounts?.pollTokenExpiry()) this.access.revalidateCallers();
-    if (this.#clock.now() - this.#state.readAt > SILENCE_MS_MAX) Object.assign(this, SILENT_STATE);
+    if (this.#clock.now() - this.#state.readAt > SILENCE_MS_MAX) this.#state = { ...this.#state, ...SILENT_STATE };
   }
 
   handle(frame: Uint8Array, requester: Requester): void {
@@ -140,11 +183,11 @@ export class RemoteService implements Omit<ListenerService, keyof ServedNodeStat
   }
 
   unixMs(): number | undefined {
-    return this.#state.hasAgreedTime ? this.#unixMs : undefined;
+    return this.#state.hasAgreedTime ? this.#estimatedUnixMs : undefined;
   }
 
   /** A jump of the local wall clock counts only once the Raft thread has accepted it. */
-  get #unixMs(): number {
+  get #estimatedUnixMs(): number {
     const { access, readAt } = this.#state;
     const extrapolated = access.unixMs + this.#clock.now() - readAt;
     const local = Date.now();
@@ -153,6 +196,7 @@ export class RemoteService implements Omit<ListenerService, keyof ServedNodeStat
 
   async *backup(shouldWait: () => boolean): AsyncGenerator<Uint8Array, void, undefined> {
     const id = ++this.#lastBackupId;
+    // The Raft thread needs the result of `shouldWait` synchronously, so it is published in shared memory.
     const mayWait = new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT));
     const publish = (): number => Atomics.store(mayWait, 0, Number(shouldWait()));
     const timer = setInterval(publish, POLL_MS);
@@ -175,7 +219,8 @@ export class RemoteService implements Omit<ListenerService, keyof ServedNodeStat
     return await this.#link.call('readBarrier', group).finally(() => this.#pendingBarriers--);
   }
 
-  #shared<M extends keyof RaftThreadMethods>(method: M, shared: 'running' | 'next' = 'next') {
+  /** Returns a function that calls `method` on the Raft thread. Concurrent callers share one call. */
+  #sharedCall<M extends keyof RaftThreadMethods>(method: M, shared: 'running' | 'next' = 'next') {
     return shareCalls((...args: Parameters<RaftThreadMethods[M]>) => this.#link.call(method, ...args), shared);
   }
 }
