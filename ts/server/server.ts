@@ -23,8 +23,9 @@ import { fitToDescriptors, resolveServerLimits, type ServerLimits } from './limi
 import { type BoundPorts, type ListenerAddresses, type ListenerEnvironment, Listeners } from './listeners.js';
 import { countRejections, renderMetrics } from './metrics.js';
 import type { Reports, ServedNode, ServedService } from './node-interface.js';
+import { OverloadHistory } from './overload-history.js';
 import { ListenerThreads } from './threads/listener-threads.js';
-import { type OverloadCounts, TrendRecorder } from './trend-recorder.js';
+import { TrendRecorder } from './trend-recorder.js';
 
 export type { BackendChoice } from './backends/open-backend.js';
 export type { ServedNode } from './node-interface.js';
@@ -150,12 +151,13 @@ export class Server implements AsyncDisposable {
     if (this.#served !== undefined) throw new EraftError('ERAFT_CONFIG', 'this server is already serving a node');
     const { service } = node;
     const { logger, clock } = this.#deps;
-    const countOverloads = async (): Promise<OverloadCounts> => {
+    const overloads = new OverloadHistory();
+    const sampleOverloads = async (): Promise<void> => {
       const stats = await this.#listeners.stats();
       const evictions = Object.values(stats.pools).reduce((sum, pool) => sum + pool.evictions, 0);
-      return { rejections: countRejections(node.metrics(), stats).ERAFT_OVERLOADED ?? 0, evictions };
+      overloads.add({ rejections: countRejections(node.metrics(), stats).ERAFT_OVERLOADED ?? 0, evictions });
     };
-    const trendRecorder = new TrendRecorder(service, clock, logger, countOverloads);
+    const trendRecorder = new TrendRecorder(service, clock, logger, sampleOverloads);
     this.#served = { service, trendRecorder };
     const reports: Reports = {
       metrics: async () => {
@@ -166,7 +168,7 @@ export class Server implements AsyncDisposable {
     };
     service.setExtraStatusFields('http', () => ({
       httpBackend: this.httpBackend,
-      ...trendRecorder.statusFields,
+      ...overloads.statusFields,
       ...(this.#isDraining && STOPPING),
     }));
     if (this.#redis !== undefined) this.#announceRedis(service, this.#redis);

@@ -6,14 +6,7 @@ import { appendTrendPoints, computeTrendPoint, SAMPLE_INTERVAL_MS, type TrendPoi
 import type { NodeStatus } from '../proto/status.js';
 import type { NodeView } from './node-interface.js';
 
-const SAMPLES_PER_MINUTE = 60_000 / SAMPLE_INTERVAL_MS;
-/** Evictions are rarer than rejections, so they are reported for longer. */
-const EVICTION_SAMPLES = 10 * SAMPLES_PER_MINUTE;
-
 type StatusSource = Pick<NodeView, 'nodeId' | 'nodeStatuses'>;
-
-/** Running totals of this node: the requests rejected with ERAFT_OVERLOADED, and the connections that pools closed. */
-export type OverloadCounts = Readonly<Record<'rejections' | 'evictions', number>>;
 
 export class TrendRecorder {
   /** One point per sampling interval, with the rates and latencies of that interval. Oldest first. */
@@ -21,30 +14,17 @@ export class TrendRecorder {
   readonly #node: StatusSource;
   readonly #clock: Clock;
   readonly #logger: Logger;
-  readonly #countOverloads: () => Promise<OverloadCounts>;
-  /** The latest results of `#countOverloads`, oldest first. */
-  #overloadCounts: readonly OverloadCounts[] = [];
+  readonly #onSample: () => Promise<void>;
   #previousStatuses: readonly NodeStatus[] = [];
   #timer: Timer | undefined;
 
-  constructor(node: StatusSource, clock: Clock, logger: Logger, countOverloads: () => Promise<OverloadCounts>) {
-    this.#countOverloads = countOverloads;
+  /** @param onSample - Called at the start of each sample, for measurements that need the same interval. */
+  constructor(node: StatusSource, clock: Clock, logger: Logger, onSample: () => Promise<void>) {
     this.#node = node;
     this.#clock = clock;
     this.#logger = logger;
+    this.#onSample = onSample;
     this.#tick();
-  }
-
-  /** This node's recent rejections and evictions, which are sampled at the same interval. */
-  get statusFields(): Partial<NodeStatus> {
-    const recentOverloads = this.#increase('rejections', SAMPLES_PER_MINUTE);
-    const recentEvictions = this.#increase('evictions', EVICTION_SAMPLES);
-    return { ...(recentOverloads > 0 && { recentOverloads }), ...(recentEvictions > 0 && { recentEvictions }) };
-  }
-
-  #increase(name: keyof OverloadCounts, samples: number): number {
-    const counts = this.#overloadCounts.slice(-1 - samples);
-    return (counts.at(-1)?.[name] ?? 0) - (counts[0]?.[name] ?? 0);
   }
 
   stop(): void {
@@ -53,14 +33,13 @@ export class TrendRecorder {
 
   #tick(): void {
     this.#timer = this.#clock.after(SAMPLE_INTERVAL_MS, () => this.#tick());
-    this.#record().catch((error) =>
+    Promise.all([this.#onSample(), this.#record()]).catch((error) =>
       this.#logger.debug('cannot collect a metric sample for the web console', { error }),
     );
   }
 
   async #record(): Promise<void> {
-    const [overloads, statuses] = await Promise.all([this.#countOverloads(), this.#node.nodeStatuses()]);
-    this.#overloadCounts = [...this.#overloadCounts.slice(-EVICTION_SAMPLES), overloads];
+    const statuses = await this.#node.nodeStatuses();
     const previous = this.#previousStatuses;
     this.#previousStatuses = statuses;
     // The point takes its timestamp from the vitals of this node.

@@ -32,7 +32,7 @@ const LIMITED_FIELDS = {
   'UserRefresher.#loadedTable': 'CHANGE_IDS_KEPT',
   'LayoutHistory.#shards': 'LAYOUTS_KEPT',
   'VersionCache.#versions': 'CACHED_KEYS_MAX',
-  'TrendRecorder.#overloadCounts': 'EVICTION_SAMPLES',
+  'OverloadHistory.#samples': 'EVICTION_SAMPLES',
   'QueueProgress.#history': 'HISTORY_MAX',
 };
 
