@@ -10,7 +10,8 @@ import type { BackendSocket, UpgradeRejection, UpgradeRequest } from '../backend
 import type { ServerContext } from '../context.js';
 import { parseCredentials } from '../credentials.js';
 import type { ListenerService } from '../node-interface.js';
-import { CLOSE_CODE, ClientConnection, ConnectionBatch, type ConnectionDeps, ConnectionStats } from './connection.js';
+import { CLOSE_CODE, ClientConnection, type ConnectionDeps } from './connection.js';
+import { ConnectionStats } from './connection-stats.js';
 
 type HubDeps = Pick<ServerContext, 'limits' | 'counts' | 'pools' | 'logger' | 'clock'>;
 
@@ -30,8 +31,8 @@ export class ConnectionHub {
   readonly #openOnNode: SharedNumber;
   /** Divides the same limit fairly among users. Access control takes a slot when it authenticates a connection. */
   readonly #callerSlots: Slots;
-  readonly #flushes: ConnectionBatch;
-  readonly #turnEnds: ConnectionBatch;
+  readonly #flushes: ConnectionQueue;
+  readonly #turnEnds: ConnectionQueue;
   /** Undefined until the node has recovered its data. */
   #attached: Attachment | undefined;
   /** The encoded announcement of the current leader and all nodes' addresses. */
@@ -44,8 +45,8 @@ export class ConnectionHub {
     this.#deps = deps;
     this.#openOnNode = counts.webSockets;
     this.#callerSlots = new Slots('webSocketCallers', limits.connectionsMax, counts);
-    this.#flushes = new ConnectionBatch(defer, (connection) => connection.flush());
-    this.#turnEnds = new ConnectionBatch(
+    this.#flushes = new ConnectionQueue(defer, (connection) => connection.flush());
+    this.#turnEnds = new ConnectionQueue(
       (run) => clock.endOfTurn(run),
       (connection) => connection.onTurnEnd(),
     );
@@ -146,5 +147,24 @@ export class ConnectionHub {
   #onLeaderChange(notice: LeaderNotice): void {
     this.#leaderFrame = encodeLeader(notice, META_GROUP);
     for (const connection of this.#connections) connection.push(this.#leaderFrame);
+  }
+}
+
+/** Collects connections, and visits all of them in one scheduled callback. */
+class ConnectionQueue {
+  #connections: ClientConnection[] = [];
+  readonly #schedule: () => void;
+
+  constructor(schedule: (run: () => void) => void, visit: (connection: ClientConnection) => void) {
+    const run = (): void => {
+      const connections = this.#connections;
+      this.#connections = [];
+      for (const connection of connections) visit(connection);
+    };
+    this.#schedule = () => schedule(run);
+  }
+
+  add(connection: ClientConnection): void {
+    if (this.#connections.push(connection) === 1) this.#schedule();
   }
 }

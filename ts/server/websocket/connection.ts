@@ -8,26 +8,23 @@
 
 import { BACKUP_FRAME_RULES } from '../../backup/service/frame-rules.js';
 import type { Timer } from '../../base/clock.js';
-import { EraftError, type ErrorCode } from '../../base/errors.js';
-import type { Holding } from '../../base/evicting-pool.js';
-import type { ReadingClient } from '../../base/eviction-policies.js';
+import { EraftError } from '../../base/errors.js';
 import { NumberMap } from '../../base/number-map.js';
-import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
+import type { SendCapacity } from '../../base/send-capacity.js';
 import type { Caller } from '../../kv/auth/access-control.js';
 import { FrameAuditor } from '../../kv/auth/frame-auditor.js';
 import { framePermissions } from '../../kv/auth/frame-permissions.js';
 import { WorkMeter } from '../../kv/auth/work-meter.js';
 import type { Requester } from '../../kv/requester.js';
-import { bundleFrames } from '../../proto/bundle.js';
 import { decodeWelcome, encodeError, FEATURE } from '../../proto/connection-frames.js';
 import { FRAME, type FrameHeader, frameBody, META_GROUP, readFrameHeader, readRequestId } from '../../proto/frame.js';
 import { malformed } from '../../proto/table-reader.js';
 import type { BackendSocket, ConnectionEvents } from '../backends/backend.js';
 import type { ServerContext } from '../context.js';
-import { DrainCounter } from '../drain-counter.js';
 import { ITEM_OVERHEAD_BYTES } from '../frame-inbox.js';
 import type { NodeFrameHandler } from '../node-interface.js';
-import { sendCapacityOf } from '../pools.js';
+import type { ConnectionStats } from './connection-stats.js';
+import { ResponseWriter } from './response-writer.js';
 
 const permissionsOf = framePermissions.bind(undefined, BACKUP_FRAME_RULES);
 
@@ -36,53 +33,18 @@ export const CLOSE_CODE = { goingAway: 1001, protocol: 1002, unsupported: 1003, 
 
 /** Responses of this size are flushed at once, because copying them costs more than a separate socket write. */
 const LARGE_FRAME_BYTES = 64 * 1024;
-/** What a paused client must read in each period of `slowReaderMs`. */
-const SLOW_READER_BYTES = 64 * 1024;
-
-/** Totals of all connections of a thread. The first two fields are gauges. The others are cumulative counters. */
-export class ConnectionStats {
-  readonly openConnections = new DrainCounter();
-  framesInFlight = 0;
-  opened = 0;
-  /** The number of request frames received. */
-  frames = 0;
-  /** The number of times that the server paused a client's requests because it read responses too slowly. */
-  paused = 0;
-  /** Connections that were closed because the client did not read its responses. */
-  closedSlow = 0;
-  readonly rejected = new Map<ErrorCode, number>();
-
-  countRejection(code: ErrorCode): void {
-    this.rejected.set(code, (this.rejected.get(code) ?? 0) + 1);
-  }
-}
-
-/** Collects connections, and visits all of them in one scheduled callback. */
-export class ConnectionBatch {
-  #connections: ClientConnection[] = [];
-  readonly #schedule: () => void;
-
-  constructor(schedule: (run: () => void) => void, visit: (connection: ClientConnection) => void) {
-    const run = (): void => {
-      const connections = this.#connections;
-      this.#connections = [];
-      for (const connection of connections) visit(connection);
-    };
-    this.#schedule = () => schedule(run);
-  }
-
-  add(connection: ClientConnection): void {
-    if (this.#connections.push(connection) === 1) this.#schedule();
-  }
-}
+/** The share of `framesInFlightMax` at which `#countFrame` schedules the reset of its count. */
+const FRAME_COUNT_RESET_SHARE = 1 / 8;
+/** A WebSocket close reason is limited to 123 bytes, and the reasons are ASCII. */
+const CLOSE_REASON_CHARS_MAX = 120;
 
 export interface ConnectionDeps extends Pick<ServerContext, 'limits' | 'pools' | 'logger' | 'clock'> {
   readonly service: NodeFrameHandler;
   readonly stats: ConnectionStats;
-  /** Calls `flush` before control returns to the event loop. */
-  readonly flushes: ConnectionBatch;
-  /** Calls `onTurnEnd` at the end of this turn, after the other connections were served. */
-  readonly turnEnds: ConnectionBatch;
+  /** Calls `flush` on the added connections before control returns to the event loop. */
+  readonly flushes: { add(connection: ClientConnection): void };
+  /** Calls `onTurnEnd` on the added connections at the end of this turn, after the other connections were served. */
+  readonly turnEnds: { add(connection: ClientConnection): void };
   /** Authenticates the client. `onRevoked` is called if its token or rights change later. */
   authenticate(socket: BackendSocket, onRevoked: () => void): Caller | EraftError;
   /** Returns the encoded frame that tells the client which node is the current leader. */
@@ -167,7 +129,8 @@ export class ClientConnection implements ConnectionEvents, Requester {
    */
   #countFrame(): void {
     this.#recentFrames += 1;
-    if (this.#recentFrames === Math.ceil(this.#deps.limits.framesInFlightMax / 8)) this.#deps.turnEnds.add(this);
+    if (this.#recentFrames === Math.ceil(this.#deps.limits.framesInFlightMax * FRAME_COUNT_RESET_SHARE))
+      this.#deps.turnEnds.add(this);
     if (this.#hasReachedTurnLimit()) this.#socket.pause();
   }
 
@@ -265,7 +228,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     if (this.#state === 'open') this.#enqueue(frame);
   }
 
-  /** Sends the queued responses. A welcome frame is followed by the leader, unless the service has announced that. */
+  /** Sends the queued responses. A welcome frame is followed by a leader frame, unless the service has sent one. */
   flush(): void {
     if (this.#state === 'closed') return;
     if (this.#needsLeader) this.#writer.enqueue(this.#deps.leaderFrame());
@@ -294,6 +257,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     this.flush();
     this.#stopHandshakeTimer();
     this.#writer.stopSlowReaderTimer();
+    // The flush may have disconnected a slow client.
     if (this.#state !== 'closed') this.#state = 'closing';
     return true;
   }
@@ -425,8 +389,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
   #closeWithError(error: EraftError, code: number): void {
     this.#deps.stats.countRejection(error.code);
     this.#enqueue(encodeError(error, META_GROUP, /* requestId */ 0));
-    // A WebSocket close reason is limited to 123 bytes. Cutting at 120 characters stays just below that.
-    this.close(code, error.message.slice(0, 120));
+    this.close(code, error.message.slice(0, CLOSE_REASON_CHARS_MAX));
   }
 
   #stopHandshakeTimer(): void {
@@ -438,144 +401,4 @@ export class ClientConnection implements ConnectionEvents, Requester {
 function overloaded(limit: string): EraftError {
   const reason = `this connection has reached its limit of ${limit}`;
   return new EraftError('ERAFT_OVERLOADED', `${reason}; wait for responses before sending more`);
-}
-
-/**
- * Writes response frames to one WebSocket client, with one socket write per event-loop turn. If the client does not
- * read its responses, the writer first stops reading its requests, and eventually disconnects it.
- */
-class ResponseWriter {
-  /** True while the client's requests are not read, because it has too many unread responses. */
-  isPaused = false;
-  readonly #deps: ConnectionDeps;
-  readonly #unread: Holding<ReadingClient>;
-  readonly #socket: BackendSocket;
-  #pendingFrames: Uint8Array[] = [];
-  #pendingBytes = 0;
-  /** Bytes in the socket's send buffer at the last check. */
-  #bufferedBytes = 0;
-  /** Total bytes passed to the socket. */
-  #sentBytes = 0;
-  #sendsBundles = false;
-  #isDisconnected = false;
-  #slowReaderTimer: Timer | undefined;
-
-  constructor(socket: BackendSocket, deps: ConnectionDeps) {
-    this.#deps = deps;
-    this.#unread = deps.pools.responses.open({
-      evict: () => this.#disconnectSlowClient(),
-      progress: () => this.#deliveredBytes,
-    });
-    this.#socket = socket;
-  }
-
-  get sendCapacity(): SendCapacity {
-    const bytes = this.#bufferedBytes + this.#pendingBytes;
-    return bytes < this.#deps.limits.pauseBytes ? sendCapacityOf(this.#deps.pools.responses, bytes) : 'none';
-  }
-
-  /**
-   * Queues a frame. Returns true if it is the first one since the last flush, in which case the caller must schedule a
-   * flush.
-   */
-  enqueue(frame: Uint8Array): boolean {
-    this.#pendingBytes += frame.length;
-    return this.#pendingFrames.push(frame) === 1;
-  }
-
-  /** Applies to the frames that are queued from now on. */
-  enableBundles(): void {
-    this.flush();
-    this.#sendsBundles = true;
-  }
-
-  flush(): void {
-    if (this.#pendingFrames.length === 0) return;
-    const messages = this.#sendsBundles ? bundleFrames(this.#pendingFrames) : this.#pendingFrames;
-    const bytes = this.#pendingBytes;
-    this.#pendingFrames = [];
-    this.#pendingBytes = 0;
-    for (const { length } of messages) this.#sentBytes += length;
-    // `send` returns false if the socket's send buffer has overflowed.
-    if (!this.#socket.send(messages)) {
-      this.#disconnectSlowClient();
-      return;
-    }
-    this.#updateBufferedBytes();
-    // While the frames were queued, they lowered `sendCapacity`, so the node may have postponed this client's read
-    // requests. It resumes them on `onRelease`, which `#updateBufferedBytes` triggers only if the send buffer has
-    // shrunk. If the buffer stayed empty, call it here, unless the frames were small.
-    if (bytes >= SMALL_RESPONSE_BYTES && this.#bufferedBytes === 0) this.#deps.pools.responses.onRelease();
-    if (!this.isPaused && this.#bufferedBytes > this.#deps.limits.pauseBytes) this.#pause();
-  }
-
-  /**
-   * Call this when the socket's send buffer has shrunk. Returns true if the writer was paused and no longer is. The
-   * caller then resumes the socket.
-   */
-  tryUnpause(): boolean {
-    this.#updateBufferedBytes();
-    if (!this.isPaused || this.#socket.bufferedBytes > this.#deps.limits.pauseBytes / 2) return false;
-    this.stopSlowReaderTimer();
-    this.isPaused = false;
-    return true;
-  }
-
-  stopSlowReaderTimer(): void {
-    this.#slowReaderTimer?.cancel();
-    this.#slowReaderTimer = undefined;
-  }
-
-  /**
-   * Call this after the connection has closed. Stops the timer, and removes this client's bytes from the pool.
-   */
-  dispose(): void {
-    this.stopSlowReaderTimer();
-    this.#deps.pools.responses.close(this.#unread);
-    this.#pendingFrames = [];
-  }
-
-  #updateBufferedBytes(): void {
-    const bufferedBytes = this.#socket.bufferedBytes;
-    if (bufferedBytes === this.#bufferedBytes) return;
-    this.#bufferedBytes = bufferedBytes;
-    this.#deps.pools.responses.resize(this.#unread, bufferedBytes);
-  }
-
-  #disconnectSlowClient(): void {
-    if (this.#isDisconnected) return;
-    this.#isDisconnected = true;
-    this.#deps.stats.closedSlow += 1;
-    const { remote } = this.#socket;
-    this.#deps.logger.warn('closed the connection of a client that did not read its responses', { remote });
-    this.#socket.terminate();
-  }
-
-  /**
-   * Stops reading requests until the client has caught up. The client must keep reading responses, or it is
-   * disconnected.
-   */
-  #pause(): void {
-    this.isPaused = true;
-    this.#socket.pause();
-    this.#deps.stats.paused += 1;
-    const details = { remote: this.#socket.remote, bufferedBytes: this.#bufferedBytes };
-    this.#deps.logger.info('client is not reading its responses; pausing its requests', details);
-    this.#startSlowReaderTimer();
-  }
-
-  /** Disconnects the client unless it reads at least `SLOW_READER_BYTES` every `slowReaderMs`. */
-  #startSlowReaderTimer(): void {
-    const { slowReaderMs } = this.#deps.limits;
-    const deliveredBefore = this.#deliveredBytes;
-    this.#slowReaderTimer = this.#deps.clock.after(slowReaderMs, () => {
-      if (this.#deliveredBytes - deliveredBefore >= SLOW_READER_BYTES) this.#startSlowReaderTimer();
-      else this.#disconnectSlowClient();
-    });
-  }
-
-  /** Total bytes that have left the socket's send buffer. */
-  get #deliveredBytes(): number {
-    return this.#socket.deliveredBytes ?? this.#sentBytes - this.#socket.bufferedBytes;
-  }
 }
