@@ -14,11 +14,19 @@ import { deserialize, serialize } from './serialize.js';
 export const UNREAD_BYTES_MAX = 4 * MiB;
 export const UNREAD_MESSAGES_MAX = 4_096;
 
+/**
+ * The topic of `notifyLatest` for the node's state. A deferred state is sent before the other deferred notifications,
+ * because their handlers read the state.
+ */
+export const NODE_STATE_TOPIC = 'nodeState';
+
 /** The positions of the two counters of one direction. */
 const UNREAD = { bytes: 0, messages: 1 } as const;
+const COUNTERS_PER_DIRECTION = Object.keys(UNREAD).length;
 
 /** Returns the shared counters for the two ends of one link. */
-export const createLinkMemory = (): SharedArrayBuffer => new SharedArrayBuffer(4 * Int32Array.BYTES_PER_ELEMENT);
+export const createLinkMemory = (): SharedArrayBuffer =>
+  new SharedArrayBuffer(2 * COUNTERS_PER_DIRECTION * Int32Array.BYTES_PER_ELEMENT);
 
 type Methods<T> = Record<keyof T, (...args: never[]) => unknown>;
 
@@ -55,8 +63,8 @@ export interface LinkOptions {
  * One end of the link between a worker and its parent. `Remote` has the methods of the other end.
  *
  * A `MessagePort` queues without limit, and the other thread may be blocked for any time. So the link counts what is
- * unread. Once that is too much, only the latest notification on each topic is kept, and log lines are dropped. The
- * user must limit its frames by `unreadBytes`.
+ * unread. At `UNREAD_MESSAGES_MAX` the link is *congested*: only the latest notification on each topic is kept, and log
+ * lines are dropped. Frames are never dropped, so their sender must limit them by `unreadBytes`.
  */
 export class ThreadLink<Remote extends Methods<Remote>> {
   /** Sends log lines to the other thread. */
@@ -74,8 +82,10 @@ export class ThreadLink<Remote extends Methods<Remote>> {
 
   constructor(options: LinkOptions) {
     const { port, memory, side, defer = nextTick } = options;
-    const [toWorker, toParent] = [new Int32Array(memory).subarray(0, 2), new Int32Array(memory).subarray(2)];
-    [this.#outbound, this.#inbound] = side === 'parent' ? [toWorker, toParent] : [toParent, toWorker];
+    const toWorker = new Int32Array(memory, 0, COUNTERS_PER_DIRECTION);
+    const toParent = new Int32Array(memory, toWorker.byteLength, COUNTERS_PER_DIRECTION);
+    this.#outbound = side === 'parent' ? toWorker : toParent;
+    this.#inbound = side === 'parent' ? toParent : toWorker;
     this.#options = options;
     this.#frames = new FrameBatcher((message) => {
       Atomics.add(this.#outbound, UNREAD.bytes, sizeOf(message));
@@ -89,7 +99,7 @@ export class ThreadLink<Remote extends Methods<Remote>> {
     return Atomics.load(this.#outbound, UNREAD.bytes);
   }
 
-  /** The number of other messages that it has not received yet. */
+  /** The number of calls, results and log lines that the other thread has not received yet. */
   get unreadMessages(): number {
     return Atomics.load(this.#outbound, UNREAD.messages);
   }
@@ -150,8 +160,7 @@ export class ThreadLink<Remote extends Methods<Remote>> {
   /** Sends the pending frames and the deferred notifications now, even if the link is congested. */
   flush(): void {
     this.#frames.flush();
-    // The node's state goes first, because the receivers of its events read it.
-    const state = this.#deferredByTopic.get('nodeState');
+    const state = this.#deferredByTopic.get(NODE_STATE_TOPIC);
     if (state !== undefined) this.#post(state);
     for (const message of this.#deferredByTopic.values()) if (message !== state) this.#post(message);
     this.#deferredByTopic.clear();

@@ -2,7 +2,7 @@
 import type { MessagePort } from 'node:worker_threads';
 import { EraftError } from '../../base/errors.js';
 import { publishRoutes } from '../../threads/direct-reads.js';
-import { ThreadLink, UNREAD_BYTES_MAX } from '../../threads/link.js';
+import { NODE_STATE_TOPIC, ThreadLink, UNREAD_BYTES_MAX } from '../../threads/link.js';
 import { sendTraces } from '../../threads/trace-relay.js';
 import type { NodeState } from '../node-handle.js';
 import { LocalHost } from '../node-host.js';
@@ -100,7 +100,7 @@ export class HostRelay {
     const sent = this.#sentState;
     if (sent?.role === role && sent.clusterId === clusterId && sent.leader === leader) return;
     this.#sentState = { nodeId, clusterId, leader, role };
-    this.#link.notifyLatest('nodeState', 'onState', this.#sentState);
+    this.#link.notifyLatest(NODE_STATE_TOPIC, 'onState', this.#sentState);
   }
 
   /** Lets the application's thread read from the storage, if this worker owns the directory. */

@@ -11,7 +11,7 @@ import type { KvService } from '../../kv/service.js';
 import { encodeError } from '../../proto/connection-frames.js';
 import { FRAME, readFrameHeader } from '../../proto/frame.js';
 import { publishRoutes } from '../../threads/direct-reads.js';
-import { type ThreadLink, UNREAD_BYTES_MAX } from '../../threads/link.js';
+import { NODE_STATE_TOPIC, type ThreadLink, UNREAD_BYTES_MAX } from '../../threads/link.js';
 import type { Reports } from '../node-interface.js';
 import {
   type ConnectionFields,
@@ -97,7 +97,10 @@ export class NodeRelay {
     }
   }
 
-  /** Sends a response after the state that it implies, so that its client's next request does not see an older one. */
+  /**
+   * Sends a response. If the node's role, shard count, disk state or stopped state has changed, the new state is sent
+   * first, so that the client's next request is not handled with a state that is older than this response.
+   */
   respond(connectionId: number, frame: Uint8Array): void {
     const { role, shardCount, isAnyDiskFull, isStopped } = this.#service;
     const sent = this.#sentState;
@@ -114,8 +117,9 @@ export class NodeRelay {
   }
 
   /**
-   * A requester's own report arrives only after a round trip. Until then, the capacities of the link and of the
-   * thread's pool bound what all requesters together are sent.
+   * Returns a requester's send capacity, given the capacity that its listener thread has last `reported`. That report
+   * lags by a round trip, so the capacities of the link and of the thread's pool bound what all requesters together are
+   * sent in the meantime.
    */
   sendCapacityWith(reported: SendCapacity | undefined): SendCapacity {
     if (reported === 'none' || this.#link.unreadBytes >= UNREAD_BYTES_MAX) return 'none';
@@ -126,7 +130,7 @@ export class NodeRelay {
 
   sendState(): void {
     this.#sentState = this.#readState();
-    this.#link.notifyLatest('nodeState', 'onState', this.#sentState);
+    this.#link.notifyLatest(NODE_STATE_TOPIC, 'onState', this.#sentState);
   }
 
   /** Called when the thread has exited. */
@@ -194,8 +198,9 @@ export class NodeRelay {
     const { login } = fields;
     if (login === undefined) return;
     const caller = this.#service.access.callerForLogin(login);
-    // The listener thread may not have learned of a change of the user yet, and closes the connection when it does. The
-    // change is not confirmed until then, so only administrative requests must be stopped earlier: they could undo it.
+    // The user may have changed since the listener thread authenticated it. That thread closes the connection when it
+    // learns of the change, and the change is confirmed only afterwards, so ordinary requests may still use the old
+    // permissions. Administrative requests must be stopped at once, because they could undo the change.
     requester.isRejected = EraftError.is(caller) || caller.isPermitted(ADMIN) !== login.isAdmin;
     if (!EraftError.is(caller)) requester.caller = caller;
   }
