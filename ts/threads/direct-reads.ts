@@ -50,6 +50,7 @@ export function publishRoutes(
 
 /** Stops direct reads at once. Returns the version that the next routes must have. */
 export function invalidateRoutes(slots: Int32Array): number {
+  // `Atomics.add` returns the old value, and `| 0` wraps around as the shared counter does.
   return (Atomics.add(slots, READ_SLOT.routesVersion, 1) + 1) | 0;
 }
 
@@ -58,6 +59,7 @@ interface AttachedStorage {
   readonly entries: EntryLookup;
 }
 
+/** The reading thread's side: finds the group of a key in the latest routes, and reads the key from storage. */
 export class DirectReads {
   readonly #slots: Int32Array;
   #attached: AttachedStorage | undefined;
@@ -113,7 +115,7 @@ export class DirectReads {
   tryRead(key: Bytes, isLinearizable: boolean): CachedValue {
     try {
       const value = this.#lookUp(key, isLinearizable);
-      // The storage engine counts the single keys that are read under a lease.
+      // The storage engine counts a leased read of a single key itself, so it must not be counted as leased here too.
       if (value !== null) this.countRead(/* keyCount */ 1, /* isLeased */ false);
       return value;
     } catch {

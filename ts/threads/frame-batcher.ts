@@ -3,7 +3,9 @@ import { KiB } from '../base/limits.js';
 import { putU32, u32At } from '../proto/integers.js';
 
 const HEADER_BYTES = 8;
-const MESSAGE_BYTES_MAX = 64 * KiB;
+/** Frames are combined up to this size. A larger frame is sent as a message of its own. */
+const COMBINED_BYTES_MAX = 64 * KiB;
+/** The largest `FrameMessage` that is a string. */
 const STRING_BYTES_MAX = 4 * KiB;
 
 /**
@@ -20,7 +22,7 @@ export function sizeOf(message: FrameMessage): number {
 export class FrameBatcher {
   readonly #post: (message: FrameMessage) => void;
   readonly #defer: (flush: () => void) => void;
-  readonly #message = Buffer.from(new ArrayBuffer(MESSAGE_BYTES_MAX));
+  readonly #message = Buffer.from(new ArrayBuffer(COMBINED_BYTES_MAX));
   #length = 0;
   #isCorked = false;
 
@@ -33,8 +35,8 @@ export class FrameBatcher {
   /** Sends a copy of `frame`. */
   send(connectionId: number, frame: Uint8Array): void {
     const bytes = HEADER_BYTES + frame.length;
-    if (this.#length + bytes > MESSAGE_BYTES_MAX) this.flush();
-    if (bytes > MESSAGE_BYTES_MAX) {
+    if (this.#length + bytes > COMBINED_BYTES_MAX) this.flush();
+    if (bytes > COMBINED_BYTES_MAX) {
       this.#post(writeFrame(new Uint8Array(bytes), 0, connectionId, frame).buffer);
       return;
     }

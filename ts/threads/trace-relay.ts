@@ -4,7 +4,7 @@ import { HTTP_CHANNEL, type TracedRequest } from '../base/tracing.js';
 import { type ThreadLink, UNREAD_MESSAGES_MAX } from './link.js';
 
 const PAUSE_MS = 1_000;
-/** Traces stop well before the link is congested, so that they do not displace log lines, such as the audit log. */
+/** Traces stop well before the link is congested, so that they do not displace log lines. */
 const UNREAD_TRACES_MAX = UNREAD_MESSAGES_MAX / 4;
 
 /** The parent's methods. */
@@ -14,7 +14,11 @@ export interface TraceMethods {
   endTrace(id: number, status: number | undefined): void;
 }
 
-/** Runs in the worker. A channel does not announce new subscribers, so this pauses when an event found none. */
+/**
+ * Runs in the worker, and sends its events to the parent. A channel does not announce new subscribers, so the worker
+ * has to poll: if the parent had no subscriber for an event, the worker sends nothing for `PAUSE_MS`, and then tries
+ * again.
+ */
 export function sendTraces(link: Pick<ThreadLink<TraceMethods>, 'call' | 'notify' | 'unreadMessages'>): void {
   const ids = new WeakMap<TracedRequest, number>();
   let lastId = 0;
@@ -39,7 +43,7 @@ export function sendTraces(link: Pick<ThreadLink<TraceMethods>, 'call' | 'notify
   });
 }
 
-/** Runs in the parent. `endAll` is for when the worker has ended. */
+/** Runs in the parent. Call `endAll` when the worker has exited, to end the traces that it left open. */
 export function receiveTraces(): TraceMethods & { endAll(): void } {
   const open = new Map<number, (status: number | undefined) => void>();
   const endTrace = (id: number, status: number | undefined): void => {

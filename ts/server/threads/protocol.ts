@@ -52,14 +52,16 @@ export function clockOriginMs(now: () => number): number {
   return Number(process.hrtime.bigint()) / 1e6 - now();
 }
 
+/** A listener thread's copy of the node's state. */
 export interface MirroredState extends ServedNodeState, Pick<KvService, 'isStopped' | 'leaderlessRanges'> {
   readonly access: AccessState;
-  /** False if `KvService.unixMs` returns undefined. Otherwise it returns `access.unixMs`. */
+  /** True if the nodes agree on the Unix time (`KvService.unixMs`). That time is then `access.unixMs`. */
   readonly hasAgreedTime: boolean;
   /** When the state was read, on the Raft thread's monotonic clock. */
   readonly readAt: number;
 }
 
+/** What a listener thread needs to start serving a node. */
 export interface ServedNodeCopy {
   readonly storageToken: number;
   readonly accounts: AccountsCopy | undefined;
@@ -74,13 +76,14 @@ export interface ConnectionFields {
   readonly sendCapacity: SendCapacity | undefined;
 }
 
+/** What the Raft thread can call on a listener thread. */
 export interface ListenerMethods {
   listen(addresses: ListenerAddresses, tls: TlsCopy | undefined): Promise<BoundPorts>;
   adoptTls(pems: PemTexts): Promise<void>;
   serve(node: ServedNodeCopy): void;
   onState(state: MirroredState): void;
   onRoutes(routes: ReadRoutes, version: number): void;
-  /** Returns when the callers that the copy revokes are closed. */
+  /** Replaces the accounts. Returns once the callers whose credentials they no longer accept are closed. */
   onAccounts(accounts: AccountsCopy): void;
   ping(): void;
   stats(): ListenerStats;
@@ -99,7 +102,10 @@ export interface NodeMethods
   recordEvent: RecordEvent;
   listEvents(filter: EventFilter, isAdmin: boolean): Promise<ClusterEvent[]>;
   compact(): number;
-  /** Starts the backup if `id` is new. Returns undefined at its end. It waits for leaders while `mayWait[0]` is 1. */
+  /**
+   * Returns the next chunk of a backup, or undefined at its end. A new `id` starts a backup. The backup waits for
+   * shards without a leader while `mayWait[0]` is 1.
+   */
   readBackup(id: number, mayWait: Int32Array): Promise<Uint8Array | undefined>;
   endBackup(id: number): Promise<void>;
 }
