@@ -1,14 +1,15 @@
-import { EraftError } from '../base/errors.js';
 import { toJoinResult } from '../embed/join.js';
-import type { StateMachineRuntime } from '../state-machine/runtime.js';
 import type { Fault } from './options.js';
-import { type BootstrapOptions, type SimulatedNode, TIMEOUT_MS } from './simulated-node.js';
+import { ignoreEraftError, retryUntilSuccess } from './retry.js';
+import type { BootstrapOptions, SimulatedNode } from './simulated-node.js';
 import type { World } from './world.js';
 
 /** The mean time between the starts of two faults. */
 const FAULT_INTERVAL_MS = 700;
 /** The mean duration of a fault. */
 const FAULT_DURATION_MS = 600;
+/** The probability that a fault is aimed at the leader instead of a random node. */
+const LEADER_VICTIM_PROBABILITY = 0.3;
 
 /** Injects random faults, which may overlap. Each fault heals itself after a random time. */
 export class Nemesis {
@@ -38,7 +39,7 @@ export class Nemesis {
       const fault = prng.pick(kinds);
       if (fault === 'replace' && this.#isReplacing) continue;
       const leader = running.find(({ process }) => process?.node.service.role === 'leader');
-      const victim = leader !== undefined && prng.chance(0.3) ? leader : prng.pick(running);
+      const victim = leader !== undefined && prng.chance(LEADER_VICTIM_PROBABILITY) ? leader : prng.pick(running);
       trace.recordEvent(`${fault}, at node ${victim.id}`);
       this.counts[fault] = (this.counts[fault] ?? 0) + 1;
       const healed = this.#injectors[fault](victim);
@@ -46,26 +47,6 @@ export class Nemesis {
       faults.push(healed);
     }
     await Promise.all(faults);
-  }
-
-  /**
-   * Retries `operation` on randomly chosen nodes until it succeeds.
-   *
-   * @param candidates - The nodes to choose from. Default: all nodes.
-   */
-  async retryUntilSuccess<T>(
-    operation: (runtime: StateMachineRuntime) => Promise<T>,
-    candidates?: readonly SimulatedNode[],
-  ): Promise<T> {
-    const world = this.#world;
-    for (;;) {
-      const runtime = world.prng.pick(candidates ?? [...this.#nodes]).process?.runtime;
-      const attempt = runtime && operation(runtime).then((value) => ({ value }), ignoreEraftError);
-      // The attempt never settles if its process crashes, so race it against twice a call's timeout.
-      const result = await Promise.race([attempt, world.sleep(2 * TIMEOUT_MS)]);
-      if (result) return result.value;
-      await world.sleep(50);
-    }
   }
 
   get #runningNodes(): SimulatedNode[] {
@@ -119,11 +100,15 @@ export class Nemesis {
       this.#isReplacing = true;
       const replacement = this.#addNode({
         peerListen: `new-node-${this.counts.replace}:2470`,
-        join: async (request) =>
-          toJoinResult(await this.retryUntilSuccess(({ journalStore }) => journalStore.cluster.join(request)), request),
+        join: async (request) => {
+          const response = await retryUntilSuccess(this.#world, this.#nodes, ({ journalStore }) =>
+            journalStore.cluster.join(request),
+          );
+          return toJoinResult(response, request);
+        },
       });
       await replacement.start();
-      await this.retryUntilSuccess(({ journalStore }) =>
+      await retryUntilSuccess(this.#world, this.#nodes, ({ journalStore }) =>
         journalStore.cluster.replace(victim.id, replacement.id, { force: true }),
       );
       // If a crash fault has stopped the victim, wait for its restart, which must not find the disk deleted.
@@ -137,8 +122,4 @@ export class Nemesis {
   #sleepForFaultDuration(): Promise<void> {
     return this.#world.sleep(this.#world.prng.exponential(FAULT_DURATION_MS));
   }
-}
-
-function ignoreEraftError(error: unknown): undefined {
-  if (!EraftError.is(error)) throw error;
 }

@@ -50,7 +50,7 @@ export class Oracle {
   readonly #settings: SimulationSettings;
   readonly #reference: TrackedInstance;
   readonly #referenceHost: StateMachineHost;
-  readonly createHost: () => StateMachineHost;
+  readonly #createHost: () => StateMachineHost;
   readonly #clockPrng: Prng;
   #clockDirection = 1;
   readonly #history: AppliedCommand[] = [];
@@ -61,7 +61,7 @@ export class Oracle {
   constructor(world: World, settings: SimulationSettings, createHost: () => StateMachineHost) {
     this.#world = world;
     this.#settings = settings;
-    this.createHost = createHost;
+    this.#createHost = createHost;
     this.#clockPrng = new Prng(settings.seed, 'clocks');
     this.#referenceHost = createHost();
     this.#reference = this.startInstance('an instance', this.#referenceHost);
@@ -73,7 +73,7 @@ export class Oracle {
   }
 
   /** Starts an instance on `host`, in place of its previous one. Failure messages call it `name`. */
-  startInstance(name: string, host = this.createHost()): TrackedInstance {
+  startInstance(name: string, host = this.#createHost()): TrackedInstance {
     // The directions alternate, so that any deadline near the real time has passed on some instances only.
     this.#clockDirection *= -1;
     let offsetMs = this.#clockDirection * Math.round(this.#clockPrng.between(10, 50) * YEAR_MS);
@@ -200,7 +200,7 @@ export class Oracle {
    * snapshot, because on the nodes `restore` usually replaces that state first.
    */
   async #checkReplay(): Promise<void> {
-    const host = this.createHost();
+    const host = this.#createHost();
     const commands = this.#history.slice(0, REPLAYED_COMMANDS).map(({ bytes }) => bytes);
     const unrestarted = this.startInstance('an instance');
     for (let count = 0; count < commands.length; ) {

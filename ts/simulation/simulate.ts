@@ -10,6 +10,7 @@ import type { StateMachine } from '../state-machine/state-machine.js';
 import { Nemesis } from './nemesis.js';
 import { resolveSettings, type SimulationOptions, type SimulationReport, type SimulationSettings } from './options.js';
 import { Oracle } from './oracle.js';
+import { retryUntilSuccess } from './retry.js';
 import { withShiftableClocks } from './shifted-clocks.js';
 import { type BootstrapOptions, SimulatedNode, TIMEOUT_MS } from './simulated-node.js';
 import { StateMachineHost } from './state-machine-host.js';
@@ -71,7 +72,7 @@ async function runSimulation(
   const allNodes: SimulatedNode[] = []; // Unlike `nodes`, this keeps the nodes that were replaced.
   const nodes = new Set<SimulatedNode>();
   const addNode = (bootstrap: BootstrapOptions): SimulatedNode => {
-    const node = new SimulatedNode(world, oracle, workload, bootstrap, commandBytesMax);
+    const node = new SimulatedNode(world, oracle, createHost(), workload, bootstrap, commandBytesMax);
     allNodes.push(node);
     nodes.add(node);
     return node;
@@ -79,7 +80,7 @@ async function runSimulation(
   const nemesis = new Nemesis(world, nodes, addNode);
   // An empty linearizable read makes each node apply everything that is committed.
   const catchUp = async (): Promise<void> => {
-    for (const node of nodes) await nemesis.retryUntilSuccess((runtime) => runtime.read(() => undefined), [node]);
+    for (const node of nodes) await retryUntilSuccess(world, [node], (runtime) => runtime.read(() => undefined));
   };
 
   async function scenario(): Promise<void> {
@@ -111,11 +112,18 @@ async function runSimulation(
     // `destroy` queues tasks that wait for real I/O or threads, and `runUntilIdle` runs them.
     await Promise.all([...[...nodes].map((node) => node.destroy()), world.runUntilIdle()]);
   }
-  const counts = { ...workload.counts, snapshots: 0, restores: 0, transfers: 0 };
-  for (const { transfers } of allNodes) counts.transfers += transfers;
-  for (const { snapshots, restores } of allNodes.flatMap((node) => node.snapshotCounts)) {
+  const counts = { ...workload.counts, ...countSnapshots(allNodes) };
+  return { seed, trace: world.trace.hash, applied: oracle.appliedCount, ...counts, faults: nemesis.counts };
+}
+
+function countSnapshots(
+  nodes: readonly SimulatedNode[],
+): Pick<SimulationReport, 'snapshots' | 'restores' | 'transfers'> {
+  const counts = { snapshots: 0, restores: 0, transfers: 0 };
+  for (const { transfers } of nodes) counts.transfers += transfers;
+  for (const { snapshots, restores } of nodes.flatMap((node) => node.snapshotCounts)) {
     counts.snapshots += snapshots;
     counts.restores += restores;
   }
-  return { seed, trace: world.trace.hash, applied: oracle.appliedCount, ...counts, faults: nemesis.counts };
+  return counts;
 }

@@ -55,10 +55,10 @@ export class SimulatedNode {
   #storage: Storage | null = null;
   #network: MemoryNetwork | null = null;
 
-  constructor(world: World, oracle: Oracle, workload: Workload, bootstrap: BootstrapOptions, commandBytesMax: number) {
+  constructor(world: World, oracle: Oracle, host: StateMachineHost, workload: Workload, bootstrap: BootstrapOptions, commandBytesMax: number) {
     this.#world = world;
     this.#oracle = oracle;
-    this.#host = oracle.createHost();
+    this.#host = host;
     this.#workload = workload;
     this.#bootstrap = bootstrap;
     this.#commandBytesMax = commandBytesMax;
