@@ -6,6 +6,7 @@ import type { Prng } from './prng.js';
 const REORDER_DELAY_MS = 20;
 const DUPLICATE_DELAY_MS = 10;
 const LATE_DUPLICATE_DELAY_MS = 2_000;
+const LATE_DUPLICATE_PROBABILITY = 0.1;
 const LOST: DeliveryPlan = { delays: [], inOrder: true };
 
 /**
@@ -51,11 +52,10 @@ export class NetworkFaults {
     if (loss > 0 && prng.chance(loss)) return LOST;
     if (reordering > 0 && prng.chance(reordering))
       return { delays: [delay + prng.exponential(REORDER_DELAY_MS)], inOrder: false };
-    if (duplication > 0 && prng.chance(duplication))
-      return {
-        delays: [delay, delay + prng.exponential(prng.chance(0.1) ? LATE_DUPLICATE_DELAY_MS : DUPLICATE_DELAY_MS)],
-        inOrder: false,
-      };
+    if (duplication > 0 && prng.chance(duplication)) {
+      const meanMs = prng.chance(LATE_DUPLICATE_PROBABILITY) ? LATE_DUPLICATE_DELAY_MS : DUPLICATE_DELAY_MS;
+      return { delays: [delay, delay + prng.exponential(meanMs)], inOrder: false };
+    }
     return { delays: [delay], inOrder: true };
   }
 }

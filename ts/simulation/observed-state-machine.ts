@@ -59,7 +59,7 @@ export class ObservedStateMachine implements StateMachine {
     this.counts.snapshots += 1;
     try {
       const pieces = withClock(() => snapshotChecked(instance));
-      // `apply` does not pause for an array of strings, so the result must remain one to test that case.
+      // `apply` does not pause for an array of strings, so the wrapper must return an array too to test that case.
       if (isArrayOfStrings(pieces)) return [String(appliedCount), ...pieces];
       const delayed = this.#delayedPieces(appliedCount, pieces);
       // If the application's `snapshot` is a generator, its code runs during `next`, which thus needs its clock too.

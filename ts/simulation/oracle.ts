@@ -6,15 +6,17 @@ import type { SimulationCheck } from './failure.js';
 import { abbreviate, digestOf, formatValue } from './format.js';
 import { COMMAND_ID_BYTES, type SimulationSettings } from './options.js';
 import { Prng } from './prng.js';
-import { runShifted } from './shifted-clocks.js';
+import { createShiftedClock } from './shifted-clocks.js';
 import type { StateMachineHost } from './state-machine-host.js';
 import type { World } from './world.js';
 
-/** The number of commands that `#checkReplay` applies, over four starts. */
+/** `#checkReplay` applies this many commands, and restarts the instance after each `COMMANDS_PER_RESTART`. */
 const REPLAYED_COMMANDS = 64;
-/** The most by which an instance's clock jumps between two calls. */
-const CLOCK_STEP_MS_MAX = 86_400_000;
-const YEAR_MS = 365 * 86_400_000;
+const COMMANDS_PER_RESTART = 16;
+/** The most bytes of a command or snapshot that a failure message shows. */
+const PREVIEW_BYTES = 200;
+/** The bytes around a command in `copyWithPadding`. The sizes are arbitrary, but leave the command unaligned. */
+const PADDING_BYTES = { before: 7, after: 9 };
 
 /** An instance of the application's state machine, with what the oracle knows about it. */
 export interface TrackedInstance {
@@ -76,12 +78,7 @@ export class Oracle {
   startInstance(name: string, host = this.#createHost()): TrackedInstance {
     // The directions alternate, so that any deadline near the real time has passed on some instances only.
     this.#clockDirection *= -1;
-    let offsetMs = this.#clockDirection * Math.round(this.#clockPrng.between(10, 50) * YEAR_MS);
-    const withClock = <T>(call: () => T): T => {
-      // A constant offset would not show in the difference of two readings.
-      offsetMs += Math.sign(offsetMs) * this.#clockPrng.below(CLOCK_STEP_MS_MAX);
-      return runShifted(offsetMs, call);
-    };
+    const withClock = createShiftedClock(this.#clockPrng, this.#clockDirection);
     const onDiskCountMax = host.usesDir ? this.#history.length : 0;
     const instance = withClock(() => host.start(this.#settings));
     // `#reference` is undefined while the reference itself is being started.
@@ -207,7 +204,7 @@ export class Oracle {
       const restarted = this.startInstance('a restarted instance', host);
       // A call with only old commands must not lower the stored position.
       if (count > 0) this.#applyTo(restarted, commands.slice(0, 1));
-      count += REPLAYED_COMMANDS / 4;
+      count += COMMANDS_PER_RESTART;
       for (const each of [restarted, unrestarted]) this.#applyTo(each, commands.slice(each.appliedCount, count));
       await this.#checkSameState(restarted, unrestarted);
     }
@@ -286,7 +283,7 @@ function formatQueryResult({ instance, withClock }: TrackedInstance, query: unkn
 }
 
 function previewBytes(bytes: Bytes): string {
-  return inspect(Buffer.from(bytes.slice(0, 200)).toString('latin1'));
+  return inspect(Buffer.from(bytes.slice(0, PREVIEW_BYTES)).toString('latin1'));
 }
 
 async function* streamOf(pieces: readonly Uint8Array[]): AsyncGenerator<Uint8Array> {
@@ -299,7 +296,9 @@ async function* streamOf(pieces: readonly Uint8Array[]): AsyncGenerator<Uint8Arr
  * detected.
  */
 function copyWithPadding(name: string, command: Uint8Array): Uint8Array {
-  const bytes = new Uint8Array(command.length + 16).fill(Buffer.from(name).reduce((sum, byte) => sum + byte, 0));
-  bytes.set(command, 7); // an arbitrary, unaligned offset
-  return bytes.subarray(7, 7 + command.length);
+  const { before, after } = PADDING_BYTES;
+  const filler = Buffer.from(name).reduce((sum, byte) => sum + byte, 0);
+  const bytes = new Uint8Array(before + command.length + after).fill(filler);
+  bytes.set(command, before);
+  return bytes.subarray(before, before + command.length);
 }

@@ -1,6 +1,13 @@
 // Shows each instance of the application's state machine a different time, so that one that reads a clock diverges.
 // The offset follows the asynchronous context. All other code sees the real time, also in concurrent simulations.
 import { AsyncLocalStorage } from 'node:async_hooks';
+import type { Prng } from './prng.js';
+
+/** The most by which a shifted clock jumps between two calls: one day. */
+const STEP_MS_MAX = 86_400_000;
+const YEAR_MS = 365 * 86_400_000;
+/** How far from the real time a shifted clock starts. */
+const OFFSET_YEARS = { min: 10, max: 50 };
 
 const offsets = new AsyncLocalStorage<number>();
 const wallOffsetMs = (): number => offsets.getStore() ?? 0;
@@ -11,12 +18,20 @@ const monotonicOffsetMs = (): number => Math.abs(wallOffsetMs());
 let runCount = 0;
 let undoReplacements: (() => void)[] = [];
 
-/** Has an effect only within `withShiftableClocks`. */
-export function runShifted<T>(offsetMs: number, run: () => T): T {
-  return offsets.run(offsetMs, run);
+/**
+ * Returns a function that runs calls in the future (`direction` 1) or in the past (-1). It has an effect only within
+ * `withShiftableClocks`.
+ */
+export function createShiftedClock(prng: Prng, direction: number): <T>(call: () => T) => T {
+  let offsetMs = direction * Math.round(prng.between(OFFSET_YEARS.min, OFFSET_YEARS.max) * YEAR_MS);
+  return (call) => {
+    // A constant offset would not show in the difference of two readings.
+    offsetMs += direction * prng.below(STEP_MS_MAX);
+    return offsets.run(offsetMs, call);
+  };
 }
 
-/** Replaces the global clocks until `run`, and all others that overlap it, have ended. */
+/** Replaces the global clocks until `run`, and all other runs that overlap it, have ended. */
 export async function withShiftableClocks<T>(run: () => Promise<T>): Promise<T> {
   if (runCount++ === 0) undoReplacements = replaceClocks();
   try {

@@ -17,6 +17,8 @@ import { ProcessClock } from './virtual-clock.js';
 import { COMMANDS_IN_FLIGHT_MAX, type Workload } from './workload.js';
 import type { World } from './world.js';
 
+// These sizes are tiny, so that a short run takes many snapshots, and a small state needs several chunks.
+const SNAPSHOT_AFTER_BYTES = 2 * KiB;
 const SNAPSHOT_CHUNK_BYTES = 2 * KiB;
 /** The limit on pending write requests. The leader packs them into one log entry, so this bounds an entry's size. */
 const PENDING_WRITES_MAX = 8;
@@ -55,7 +57,14 @@ export class SimulatedNode {
   #storage: Storage | null = null;
   #network: MemoryNetwork | null = null;
 
-  constructor(world: World, oracle: Oracle, host: StateMachineHost, workload: Workload, bootstrap: BootstrapOptions, commandBytesMax: number) {
+  constructor(
+    world: World,
+    oracle: Oracle,
+    host: StateMachineHost,
+    workload: Workload,
+    bootstrap: BootstrapOptions,
+    commandBytesMax: number,
+  ) {
     this.#world = world;
     this.#oracle = oracle;
     this.#host = host;
@@ -96,7 +105,7 @@ export class SimulatedNode {
       random,
       pacer: randomPacer(world.prng, clock),
       timeoutMs: TIMEOUT_MS,
-      snapshotAfterBytes: 2 * KiB,
+      snapshotAfterBytes: SNAPSHOT_AFTER_BYTES,
       chunkBytes: SNAPSHOT_CHUNK_BYTES,
       onFailed: (error) => world.spawn(this.#onFailed(error, clock)),
       onSnapshotFailed: () => undefined, // `ObservedStateMachine` reports the failures that the application causes
@@ -184,7 +193,10 @@ export class SimulatedNode {
   }
 }
 
-/** Varies the size of each call, and yields for so long that queries, snapshots and faults fall into a batch. */
+/**
+ * Passes 1 to 3 commands to each call of `apply`, and sleeps for up to 5 ms after a fifth of the calls, so that
+ * queries, snapshots and faults also occur in the middle of a batch.
+ */
 function randomPacer(prng: Prng, clock: ProcessClock): ApplyPacer {
   return {
     nextCallSize: () => 1 + prng.below(3),
@@ -194,7 +206,7 @@ function randomPacer(prng: Prng, clock: ProcessClock): ApplyPacer {
 
 /**
  * Returns node options with short timeouts and small files, so that elections and log compaction happen within seconds.
- * A WAL segment is large enough for two log entries of maximum size.
+ * A WAL segment is large enough for two log entries of maximum size, up to a limit of 16 MiB.
  */
 function scaledDownOptions(commandBytesMax: number): KvNodeOptions {
   // An upper bound for one write request: all commands and snapshot chunks in flight, and 1 KiB of overhead.

@@ -12,6 +12,8 @@ const CALLERS_PER_NODE = 2;
 const CONCURRENT_PROPOSALS_MAX = 3;
 /** The mean pause between a caller's operations. */
 const THINK_TIME_MS = 30;
+/** The share of operations that are queries, if the application supplies any. */
+const QUERY_PROBABILITY = 0.3;
 /** The most commands that the callers of one node can have in flight. */
 export const COMMANDS_IN_FLIGHT_MAX = CALLERS_PER_NODE * CONCURRENT_PROPOSALS_MAX;
 
@@ -43,7 +45,7 @@ export class Workload {
     for (;;) {
       await sleep(clock, prng.exponential(THINK_TIME_MS));
       if (this.isStopped) return;
-      if (this.#settings.query !== undefined && prng.chance(0.3))
+      if (this.#settings.query !== undefined && prng.chance(QUERY_PROBABILITY))
         await this.#query(runtime, this.#settings.query(this.#userPrng));
       else
         await Promise.all(

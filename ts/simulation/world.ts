@@ -7,7 +7,7 @@ import { Prng } from './prng.js';
 import { Trace } from './trace.js';
 import { ProcessClock, VirtualTime } from './virtual-clock.js';
 
-/** `loss`, `duplication` and `reordering` are probabilities per Raft message. */
+/** `loss`, `duplication` and `reordering` are probabilities per Raft frame. */
 const NETWORK_PROFILE = { latencyMs: 0.2, jitterMs: 2, loss: 0.1, duplication: 0.05, reordering: 0.05 };
 
 /**
