@@ -111,7 +111,7 @@ export class JournalApplier {
   }
 
   async #captureNow<T>(consume: SnapshotConsumer<T>): Promise<T> {
-    if (!this.hasApplied(0))
+    if (!this.#isStateValid || this.#isStopped)
       throw new EraftError('ERAFT_UNAVAILABLE', 'cannot take a snapshot while this node is catching up. Retry later');
     invariant(this.#currentBatch === null && this.#activeSnapshot === null, 'snapshots begin singly, between batches');
     const pieces = snapshotChecked(this.#stateMachine);

@@ -5,13 +5,13 @@ import type { Clock } from '../base/clock.js';
 const SLICE_MS = 10;
 /** The longest duration for which a call is sized, however high its fixed cost is. */
 const CALL_MS_MAX = 250;
-/** The cost of a command is known only afterwards, so this bounds the first call after the commands get slower. */
+/** A call is sized by the cost of earlier commands. This limit bounds its duration if commands suddenly get slower. */
 const CALL_COMMANDS_MAX = 64;
 
 export interface ApplyPacer {
   /** Returns the most commands for the next call. */
   nextCallSize(): number;
-  /** Records a call. If it returns a promise, the next call must wait for that. */
+  /** Records a call. If it returns a promise, the next call must wait for the promise. */
   afterCall(commandCount: number, elapsedMs: number): Promise<void> | undefined;
 }
 
@@ -36,7 +36,7 @@ export class TimedApplyPacer implements ApplyPacer {
 
   afterCall(commandCount: number, elapsedMs: number): Promise<void> | undefined {
     this.#fixedMs = commandCount === 1 ? elapsedMs : Math.min(this.#fixedMs, elapsedMs);
-    // A target below the fixed cost would reduce all calls to one command.
+    // A target below the fixed cost would reduce all calls to one command. Twice that cost leaves half for commands.
     const targetMs = Math.min(Math.max(SLICE_MS, 2 * this.#fixedMs), CALL_MS_MAX);
     // This is infinite if the call took no measurable time, and the size then doubles.
     const fitting = Math.round((commandCount * targetMs) / elapsedMs);

@@ -14,13 +14,16 @@ import { MiB } from '../base/limits.js';
 import type { CallOptions, Operation } from '../client/key-value.js';
 import { KeyValueClient } from '../client/key-value-client.js';
 
+/** The keys and key prefixes above. `journalEnd` is the first key after all keys of the journal. */
+const KEY = { journal: 'j', journalEnd: 'k', currentSnapshot: 'h', chunk: 'c', fence: 'w' } as const;
+
 /** A point in the journal. */
 export interface JournalPoint {
   /** The position of the last batch up to this point. Positions count from 1. */
   readonly position: number;
   /** The total size of all batches up to this point. */
   readonly journalBytes: number;
-  /** The number of commands in those batches. To the application, this is the position of the last one. */
+  /** The number of commands in those batches. To the application, this is the position of the last command. */
   readonly commandCount: number;
 }
 
@@ -45,23 +48,23 @@ export class JournalStore extends KeyValueClient {
 
   /** Appends a batch to the journal exactly once, and resolves with its position. `batch` is copied synchronously. */
   async add(batch: Uint8Array, options: CallOptions): Promise<number> {
-    return (await this.journal('j', batch, options)).value;
+    return (await this.journal(KEY.journal, batch, options)).value;
   }
 
   /** Returns the journal's last position, using a linearizable read. */
   async lastPosition(options: CallOptions): Promise<number> {
-    return Number((await this.#textValues.get('j', options)) ?? 0);
+    return Number((await this.#textValues.get(KEY.journal, options)) ?? 0);
   }
 
   /** Yields pages of the locally stored batches after `position`. Old batches may already have been deleted. */
   async *batches(position: number): AsyncGenerator<{ position: number; batch: Uint8Array }[]> {
-    // 'k' is the first key after all keys with the prefix 'j'.
-    for await (const page of this.scan({ gte: encodeKey('j', position + 1), lt: 'k', ...LOCAL_READ }).pages())
+    const range = { gte: encodeKey(KEY.journal, position + 1), lt: KEY.journalEnd };
+    for await (const page of this.scan({ ...range, ...LOCAL_READ }).pages())
       yield page.map(({ key, value }) => ({ position: Number(Buffer.from(key).readBigUInt64BE(1)), batch: value }));
   }
 
   async readCurrentSnapshot(consistency: 'linearizable' | 'stale'): Promise<JournalSnapshot> {
-    const text = await this.#textValues.get('h', { ...INTERNAL_CALL, consistency });
+    const text = await this.#textValues.get(KEY.currentSnapshot, { ...INTERNAL_CALL, consistency });
     return text === undefined ? NO_SNAPSHOT : (JSON.parse(text) as JournalSnapshot);
   }
 
@@ -78,9 +81,9 @@ export class JournalStore extends KeyValueClient {
     for (let scanStart = -1; scanStart < nextChunk && bytesRead < bytes; ) {
       scanStart = nextChunk;
       try {
-        const range = { gte: encodeKey('c', id, scanStart), lt: encodeKey('c', id + 1) };
+        const range = { gte: encodeKey(KEY.chunk, id, scanStart), lt: encodeKey(KEY.chunk, id + 1) };
         for await (const { key, value } of this.scan({ ...range, snapshot: true, ...LOCAL_READ })) {
-          if (!encodeKey('c', id, nextChunk).equals(key)) break;
+          if (!encodeKey(KEY.chunk, id, nextChunk).equals(key)) break;
           nextChunk += 1;
           bytesRead += value.length;
           yield value;
@@ -97,35 +100,38 @@ export class JournalStore extends KeyValueClient {
    * snapshots that were started earlier.
    */
   async beginSnapshot(): Promise<number> {
-    return (await this.put('w', '', INTERNAL_CALL)).revision;
+    return (await this.put(KEY.fence, '', INTERNAL_CALL)).revision;
   }
 
   /** Fences off the writes of all snapshots that were started so far, and resolves with a number above their ids. */
   async abortSnapshots(): Promise<number> {
-    return (await this.delete('w', INTERNAL_CALL)).revision;
+    return (await this.delete(KEY.fence, INTERNAL_CALL)).revision;
   }
 
   putChunk(id: number, chunkIndex: number, chunk: Uint8Array): Promise<void> {
-    return this.#writeUnlessFenced(id, { put: encodeKey('c', id, chunkIndex), value: chunk });
+    return this.#writeUnlessFenced(id, { put: encodeKey(KEY.chunk, id, chunkIndex), value: chunk });
   }
 
   setCurrentSnapshot(snapshot: JournalSnapshot): Promise<void> {
-    return this.#writeUnlessFenced(snapshot.id, { put: 'h', value: JSON.stringify(snapshot) });
+    return this.#writeUnlessFenced(snapshot.id, { put: KEY.currentSnapshot, value: JSON.stringify(snapshot) });
   }
 
   /** Deletes the chunks of the snapshots whose ids are in [first, end). */
   dropChunks(first: number, end: number, chunkBytes: number): Promise<void> {
-    return this.#deleteInSteps(encodeKey('c', first), encodeKey('c', end), chunkBytes);
+    return this.#deleteInSteps(encodeKey(KEY.chunk, first), encodeKey(KEY.chunk, end), chunkBytes);
   }
 
-  /** Keeps the batch at the point itself, from which a lagging node learns that it has missed the earlier ones. */
+  /**
+   * Deletes the batches before `position`. The batch at `position` is kept, because a lagging node learns from it that
+   * earlier batches are missing.
+   */
   dropBatchesBefore({ position, journalBytes }: JournalPoint): Promise<void> {
-    // The last argument estimates the average size of a batch.
-    return this.#deleteInSteps(encodeKey('j', 0), encodeKey('j', position), journalBytes / (position + 1));
+    const meanBytes = journalBytes / (position + 1);
+    return this.#deleteInSteps(encodeKey(KEY.journal, 0), encodeKey(KEY.journal, position), meanBytes);
   }
 
   async #writeUnlessFenced(id: number, operation: Operation): Promise<void> {
-    const { ok } = await this.transact([operation], { ...INTERNAL_CALL, when: [{ key: 'w', revision: id }] });
+    const { ok } = await this.transact([operation], { ...INTERNAL_CALL, when: [{ key: KEY.fence, revision: id }] });
     if (!ok)
       throw new EraftError('ERAFT_SNAPSHOT_LOST', 'the snapshot was aborted because another node started a newer one');
   }

@@ -87,7 +87,8 @@ export class AnnouncedLeadership {
 
   #announce(): void {
     this.#announceLeader();
-    const [role, term] = [this.role, this.#term];
+    const { role } = this;
+    const term = this.#term;
     if (role === this.#announced.role && term === this.#announced.term) return;
     this.#announced = { ...this.#announced, role, term };
     emitSafely(this.events, 'state', role, term);

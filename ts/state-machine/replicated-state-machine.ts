@@ -26,7 +26,10 @@ import { type StateMachineMetrics, type StateMachineStatus, toStateMachineStatus
 
 /** The events of a {@link ReplicatedStateMachine}, with their listeners' arguments. */
 export interface ReplicatedStateMachineEvents {
-  /** {@link ReplicatedStateMachine.leader} has changed. If it is this node, that has applied all earlier commands. */
+  /**
+   * {@link ReplicatedStateMachine.leader} has changed. A node reports itself as the leader only once it has applied all
+   * earlier commands.
+   */
   leader: [leader: { readonly id: number } | undefined];
   /** {@link ReplicatedStateMachine.role} or the Raft term has changed. */
   state: [role: NodeRole, term: number];
@@ -49,7 +52,7 @@ export interface ClusterMembership {
   remove(node: number, options?: ChangeOptions): Promise<readonly NodeInfo[]>;
   /** Gives the vote of `node` to `replacement`, which has joined, and removes `node`. */
   replace(node: number, replacement: number, options?: ChangeOptions): Promise<readonly NodeInfo[]>;
-  /** Transfers the leadership. `node` announces it once it has applied all earlier commands. */
+  /** Transfers the leadership. `node` reports that it leads once it has applied all earlier commands. */
   lead(node: number, options?: CallOptions): Promise<readonly NodeInfo[]>;
   /**
    * Sets how many nodes vote: an odd number from 1 to 31. The others apply all commands too. A new cluster uses 3, or
@@ -224,7 +227,8 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
     validateOptionNames('ready', options, CALL_OPTION_NAMES);
     const deadline = now() + validateTimeout(options?.timeoutMs, TIMEOUT_MS_MAX);
     const remainingMs = (): number => Math.max(1, Math.floor(deadline - now()));
-    // An empty linearizable read waits for this condition. A new leader's own read may end a little later.
+    // An empty linearizable read waits for a leader and for the local state. If this node has just been elected, repeat
+    // the read until the node has announced its leadership, so that `leader` is set on return.
     do await this.#runtime.read(() => undefined, { signal: options?.signal, timeoutMs: remainingMs() });
     while (this.#runtime.leadership.isPending);
   }

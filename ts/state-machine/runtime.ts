@@ -37,6 +37,7 @@ import type { ProposeOptions, QueryOptions, StateMachine } from './state-machine
 const PROPOSE_OPTION_NAMES = ['useReserve', ...CALL_OPTION_NAMES];
 const QUERY_OPTION_NAMES = ['consistency', ...CALL_OPTION_NAMES];
 const REPLAY_POLL_MS = 10;
+/** While this many batches, queries and snapshots are pending, new queries are rejected. */
 const CALLS_MAX = 131_072;
 /** Commands may use this share of the disk reserve. The rest is for the snapshot that replaces them. */
 const COMMANDS_SHARE_OF_RESERVE = 1 / 4;
@@ -111,7 +112,10 @@ export class StateMachineRuntime {
     this.#startApplying(node, node.metrics().commitIndex);
   }
 
-  /** After a crash, the store has the whole journal only once it has applied its log up to `commitIndex`. */
+  /**
+   * Starts the applier once the store has applied its log up to `commitIndex`, because after a crash the journal is
+   * incomplete until then. A full disk or a damaged store may prevent that, so both end the wait.
+   */
   #startApplying(node: KvNode, commitIndex: number): void {
     if (this.#createRejection !== null) return;
     const { appliedIndex, diskFull, storeDamaged } = node.metrics();

@@ -124,7 +124,7 @@ export class Snapshotter {
     const { chunkBytes } = this.#options;
     const endId = await journalStore.abortSnapshots();
     const current = await journalStore.readCurrentSnapshot('linearizable');
-    if (current.id > 0) await journalStore.dropChunks(0, current.id, chunkBytes);
+    if (current.id !== NO_SNAPSHOT.id) await journalStore.dropChunks(0, current.id, chunkBytes);
     if (current.id + 1 < endId) await journalStore.dropChunks(current.id + 1, endId, chunkBytes);
     await journalStore.dropBatchesBefore(current);
   }
@@ -137,7 +137,7 @@ export class Snapshotter {
     // During the replay after a restart, state on disk has more commands than `applier.applied` says. Another node that
     // restored a snapshot of it would skip those commands, although its callers may await their results.
     await this.#catchUp();
-    // A snapshot that started with room may take nothing from the reserve, because its size is unknown.
+    // Only a measured snapshot may use the reserve. If the disks fill up after this point, the snapshot fails.
     const reserveBytesMax = this.#areDisksFull ? await this.#measureAgainstReserve() : 0;
     const id = await journalStore.beginSnapshot();
     // Read again: `beginSnapshot` has fenced off earlier snapshots, so none of them can still become current.
@@ -167,10 +167,10 @@ export class Snapshotter {
   }
 
   /**
-   * Reads a snapshot without writing it, because one that failed halfway would waste the space that a smaller one needs
-   * later. Returns how many bytes the snapshot may take from the reserve.
+   * Measures a snapshot without writing it, because a write that failed halfway would waste the space that a smaller
+   * snapshot needs later. Returns how many bytes the snapshot may take from the reserve.
    *
-   * @throws ERAFT_DISK_FULL if it is larger.
+   * @throws ERAFT_DISK_FULL if the snapshot exceeds that limit.
    */
   async #measureAgainstReserve(): Promise<number> {
     const bytesMax = this.#reserveLeftBytes() * SNAPSHOT_SHARE_OF_RESERVE;

@@ -44,7 +44,7 @@ export interface StateMachine<Result = unknown, Query = unknown, QueryResult = u
    *   bytes that you keep.
    * @param firstPosition - `commands[i]` has the position `firstPosition + i`. Positions count the cluster's commands
    *   from 1, and are the same on all nodes.
-   * @returns One result per command, in the same order. That of a skipped command is ignored.
+   * @returns One result per command, in the same order. The result of a skipped command is ignored.
    */
   apply(commands: readonly Uint8Array[], firstPosition: number): readonly Result[];
   /**
