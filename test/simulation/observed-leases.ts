@@ -12,7 +12,7 @@ export class ObservedLeases implements LeaseStore {
     this.#observer = observer;
   }
 
-  /** Returns the end of the group's lease on the lease clock. Unlike `isUsable`, this does not affect the run. */
+  /** Returns the end of the group's lease on the lease clock. Unlike `tryUse`, this does not affect the run. */
   expiryOf(group: number): number | undefined {
     return this.#expiryByGroup.get(group);
   }
@@ -41,9 +41,9 @@ export class ObservedLeases implements LeaseStore {
     return this.#inner.takeWasRead(group);
   }
 
-  isUsable(group: number): boolean {
+  tryUse(group: number): boolean {
     this.#observer.updateClock();
-    return this.#inner.isUsable(group);
+    return this.#inner.tryUse(group);
   }
 
   checkRead(group: number, batch: Uint8Array): ReturnType<LeaseStore['checkRead']> {

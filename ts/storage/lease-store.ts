@@ -28,8 +28,8 @@ export interface LeaseStore {
   end(group: number): void;
   /** Returns whether any thread has tried to use the group's current lease since the last call. */
   takeWasRead(group: number): boolean;
-  /** Returns whether the group has a lease that has not expired. This counts as a use of the lease. */
-  isUsable(group: number): boolean;
+  /** Returns whether the group has a lease that has not expired, and records the attempt for `takeWasRead`. */
+  tryUse(group: number): boolean;
   /** Checks whether a linearizable `ReadBatch` can be served under the group's lease. */
   checkRead(group: number, batch: Uint8Array): LeaseCheck;
   /** Returns the number of keys that `KvStateMachine.getLeased` has read on all threads, or 0 after `close`. */

@@ -288,7 +288,7 @@ function bindLeases(native: BoundEngine): LeaseStore {
     logTime: (group) => native.leaseLogTime(group) ?? undefined,
     end: native.endLease,
     takeWasRead: native.takeLeaseWasRead,
-    isUsable: native.isLeaseUsable,
+    tryUse: native.isLeaseUsable,
     checkRead: (group, batch) => toLeaseCheck(native.checkLeasedRead(group, batch)),
     readCount: native.leaseReadCount,
   };

@@ -44,7 +44,7 @@ test('a key is read only between the start of a lease and its expiry or end', as
   assert.deepEqual(read(storage, 'a'), ['miss']);
   leases.start(GROUP, leases.now(), 0);
   assert.deepEqual(read(storage, 'a'), ['miss']);
-  assert.equal(leases.isUsable(GROUP), false);
+  assert.equal(leases.tryUse(GROUP), false);
   leases.start(GROUP, FOREVER, 0);
   assert.deepEqual(read(storage, 'a', 'c'), ['1', 'absent']);
   assert.deepEqual([leases.takeWasRead(GROUP), leases.takeWasRead(GROUP)], [true, false]);

@@ -49,7 +49,7 @@ export class LeasedReads {
    */
   confirmsCommitIndex(): boolean {
     const { lease, isEstablishedLeader, groupId } = this.#replica;
-    return lease.isHeld && isEstablishedLeader && this.#leases.isUsable(groupId);
+    return lease.isHeld && isEstablishedLeader && this.#leases.tryUse(groupId);
   }
 
   /**
