@@ -40,6 +40,7 @@ export {
   type StorageTuning,
 } from './options.js';
 export { CACHED_HEADER_BYTES, type LeaseCheck, type Lookup, type Output, type VerifiedBatch } from './outcomes.js';
+export { ResultCursor } from './result-cursor.js';
 export type { SnapshotAnnouncement, SnapshotStore } from './snapshot-store.js';
 export {
   BATCH_HEADER_BYTES,
@@ -48,7 +49,6 @@ export {
   type KvStateMachine,
   RESPONSE_HEADER_BYTES,
   RESULT_RECORD_HEADER_BYTES,
-  ResultCursor,
   type TransactionLockInfo,
 } from './state-machine.js';
 export type * from './storage.js';

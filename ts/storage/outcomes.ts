@@ -1,8 +1,7 @@
-// The outcomes of synchronous calls. The addon returns each as one number, `4 * field + tag`, because creating an
-// object through Node-API would cost more than the call (native/binding/src/convert.rs). Only this file decodes those
-// numbers.
+// The outcomes of synchronous calls. The addon returns each as one number, because creating an object through Node-API
+// would cost more than the call (native/binding/src/convert.rs). Only this file decodes those numbers.
 
-/** The outcome of a call that writes to the caller's buffer. If that is too small, the call has done nothing. */
+/** The outcome of a call that writes to the caller's buffer. If the buffer is too small, the call has done nothing. */
 export type Output =
   | { readonly kind: 'written'; readonly bytes: number }
   | { readonly kind: 'tooSmall'; readonly bytesNeeded: number };
@@ -34,28 +33,42 @@ export interface VerifiedBatch {
   readonly deletesRange: boolean;
 }
 
-/** From the lowest bit: the kind (2 bits), `deletesRange` (1), `rangeConditionCount` (8) and `commandCount`. */
+// From its lowest bit, a verified batch has its kind (2 bits), `deletesRange` (1), `rangeConditionCount` (8) and
+// `commandCount`.
+const KIND_MASK = 0b11;
+const DELETES_RANGE_FLAG = 0b100;
+const RANGE_CONDITIONS_SHIFT = 3;
+const RANGE_CONDITIONS_MASK = 0xff;
+const COMMAND_COUNT_SHIFT = 11;
+
 export function toVerifiedBatch(encoded: number): VerifiedBatch {
   return {
-    kind: BATCH_KINDS[(encoded & 3) as 0 | 1 | 2 | 3],
-    commandCount: encoded >>> 11,
-    rangeConditionCount: (encoded >>> 3) & 0xff,
-    deletesRange: (encoded & 4) !== 0,
+    kind: BATCH_KINDS[encoded & KIND_MASK] as VerifiedBatch['kind'],
+    commandCount: encoded >>> COMMAND_COUNT_SHIFT,
+    rangeConditionCount: (encoded >>> RANGE_CONDITIONS_SHIFT) & RANGE_CONDITIONS_MASK,
+    deletesRange: (encoded & DELETES_RANGE_FLAG) !== 0,
   };
 }
 
-/** The tags of this and the following types number their variants in the order of declaration, from 0. */
+// A variant of a union is encoded as `TAG_COUNT * field + tag`. An `Output` has the tags of a `Lookup`.
+const TAG_COUNT = 4;
+const LOOKUP_TAG = { written: 0, tooSmall: 1, absent: 2, miss: 3 } as const;
+const LEASE_TAG = { ready: 0, afterApplying: 1, refused: 2 } as const;
+
 export function toOutput(encoded: number): Output {
-  const bytes = Math.floor(encoded / 4);
-  return encoded % 4 === 0 ? { kind: 'written', bytes } : { kind: 'tooSmall', bytesNeeded: bytes };
+  const tag = encoded % TAG_COUNT;
+  const bytes = Math.floor(encoded / TAG_COUNT);
+  return tag === LOOKUP_TAG.written ? { kind: 'written', bytes } : { kind: 'tooSmall', bytesNeeded: bytes };
 }
 
 export function toLookup(encoded: number): Lookup {
-  if (encoded % 4 < 2) return toOutput(encoded);
-  return encoded % 4 === 2 ? { kind: 'absent' } : { kind: 'miss' };
+  const tag = encoded % TAG_COUNT;
+  if (tag === LOOKUP_TAG.absent) return { kind: 'absent' };
+  return tag === LOOKUP_TAG.miss ? { kind: 'miss' } : toOutput(encoded);
 }
 
 export function toLeaseCheck(encoded: number): LeaseCheck {
-  if (encoded % 4 === 1) return { kind: 'afterApplying', index: Math.floor(encoded / 4) };
-  return encoded % 4 === 0 ? { kind: 'ready' } : { kind: 'refused' };
+  const tag = encoded % TAG_COUNT;
+  if (tag === LEASE_TAG.afterApplying) return { kind: 'afterApplying', index: Math.floor(encoded / TAG_COUNT) };
+  return tag === LEASE_TAG.ready ? { kind: 'ready' } : { kind: 'refused' };
 }

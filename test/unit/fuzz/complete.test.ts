@@ -24,7 +24,7 @@ const EXEMPT = Object.values({
     'ts/kv/reads/read-executor.ts',
     'ts/kv/measure-span.ts',
     'ts/redis/service/page-reclaimer.ts',
-    'ts/storage/state-machine.ts',
+    'ts/storage/result-cursor.ts',
     'ts/transport/memory-network.ts',
     'ts/simulation/',
     'ts/storage/native.ts',
