@@ -7,7 +7,8 @@ const ARCHIVE_NAME = /^([0-9a-f]{8})-[0-9a-f]{16}-[0-9a-f]{16}\.snap$/;
 
 /** Implements `SnapshotStore.pruneArchives` for the data directory `dir`. */
 export async function* pruneArchives(dir: string, newPath: string): AsyncIterable<string> {
-  const [archiveDir, newName] = [dirname(newPath), basename(newPath)];
+  const archiveDir = dirname(newPath);
+  const newName = basename(newPath);
   const groupOf = (name: string): string | undefined => ARCHIVE_NAME.exec(name)?.[1];
   const group = groupOf(newName);
   if (group === undefined) return;

@@ -7,8 +7,8 @@ export interface DamageRecord {
   /** True if the store accepts no writes, so that no group applies entries. */
   readonly isReadOnly: boolean;
   /**
-   * The groups that apply no more entries, because one needs a damaged row. This node has never revealed the result or
-   * the effect of an entry after the given index.
+   * The groups that apply no more entries, because an entry needs a damaged row. This node has never revealed the
+   * result or the effect of an entry after the given index.
    */
   readonly stopped: ByGroup<number>;
   /** The groups that have a log, but whose state was lost with a damaged store. A snapshot must replace it. */

@@ -93,6 +93,10 @@ function bindAll(engine: Engine): BoundEngine {
   return Object.fromEntries(methods.map(([name, { value }]) => [name, bind(engine, value)])) as unknown as BoundEngine;
 }
 
+/**
+ * `Storage` and most of its parts start as a copy of all bound methods, of which their interfaces expose a subset. Only
+ * the methods that need another name or a conversion are listed. `options` is absent for `attachStorage`.
+ */
 function bindStorage(engine: Engine, callback: { disable(): void }, options?: StorageOptions): Storage {
   const native = bindAll(engine);
   const handle: EngineHandle = { id: native.registerHandle(), engine };

@@ -1,8 +1,8 @@
 // Operations on whole files and data directories: inspection, restore from a backup, and unsafe recovery. The
 // `Inspected*` types describe JSON that the Rust addon builds.
 //
-// In them, `revision` is the last one used, and `nextRevision` is the lowest that the next entry may use, normally one
-// more.
+// In those types, `revision` is the last revision that was used, and `nextRevision` is the lowest that the next entry
+// may use, normally `revision + 1`.
 import { EraftError } from '../base/errors.js';
 import { foreignFileError } from './foreign-files.js';
 import { awaitNative, loadAddon } from './native.js';
@@ -124,7 +124,7 @@ export interface InspectedDataDir {
 export type InspectionResult = InspectedSnapshot | InspectedBackup | InspectedLog | InspectedDataDir;
 
 /**
- * Returns the snapshots in a backup, and a description of the keys that it lacks.
+ * Returns the snapshots in a backup, and its `defect` if it is incomplete.
  *
  * @throws {@link EraftError} `ERAFT_CONFIG` if `path` is not a backup.
  */
@@ -144,7 +144,9 @@ export async function inspectBackup(path: string): Promise<Omit<InspectedBackup,
  */
 export async function inspectFiles(path: string): Promise<InspectionResult> {
   const json = await awaitNative(() => loadAddon().Engine.inspectFiles(path)).catch(async (error) => {
-    throw (EraftError.is(error) && error.code === 'ERAFT_DATA_DAMAGED' && (await foreignFileError(path))) || error;
+    if (!EraftError.is(error) || error.code !== 'ERAFT_DATA_DAMAGED') throw error;
+    // The file may be intact, but in another format.
+    throw (await foreignFileError(path)) ?? error;
   });
   return JSON.parse(json) as InspectionResult;
 }
@@ -199,17 +201,17 @@ export async function restoreDataDir(
  * directory as a `Storage`. The new directory replaces the survivor's at the next open with the same node id and
  * bootstrap id.
  *
- * @param storageHandle - The `token` of that `Storage`, a number by which the addon finds it.
+ * @param storageToken - The `token` of that `Storage`, a number by which the addon finds it.
  * @param options - `dir` is the survivor's data directory, and `directoryId` is the id for the new one.
  * @returns The path at which the old data is kept after it is replaced.
  * @throws {@link EraftError} `ERAFT_CONFIG`, `ERAFT_DATA_DAMAGED`, `ERAFT_CANNOT_APPLY`, `ERAFT_IO` or
  *   `ERAFT_DISK_FULL`. Nothing has changed in these cases.
  */
 export async function recoverDataDir(
-  storageHandle: number,
+  storageToken: number,
   conf: Uint8Array,
   { dir, directoryId }: { readonly dir: string; readonly directoryId?: string | undefined },
 ): Promise<string> {
   const options = toEngineOptions({ dir, directoryId });
-  return awaitNative(() => loadAddon().Engine.recover(storageHandle, conf, options));
+  return awaitNative(() => loadAddon().Engine.recover(storageToken, conf, options));
 }

@@ -11,6 +11,7 @@ export interface SnapshotAnnouncement {
 /**
  * The Raft snapshots of the groups in a data directory. A snapshot is read in chunks from a pinned view of the store,
  * written into a separate keyspace of the receiver's store, and installed atomically. Neither side writes a file.
+ * Backups, archives and digests are here too, because they read the same kind of pinned view.
  *
  * No method blocks on disk I/O. A slow operation takes a `tag`, a request id that the caller chooses. Its response
  * arrives through `Storage.takeResponses` with that tag, and holds either the result or an error. In the simulator,
@@ -31,9 +32,9 @@ export interface SnapshotStore {
    */
   archive(group: number, tag: number): void;
   /**
-   * Deletes earlier archives of the group whose archive `newPath` is complete, and yields their paths. Keeps the first,
-   * which is closest to the cause of a recurring divergence, and the last. Absent on an in-memory disk, and after
-   * `attachStorage`.
+   * Deletes earlier archives of the same group as the complete archive `newPath`, and yields their paths. Keeps the
+   * oldest, which is closest to the cause of a recurring divergence, and the newest of the earlier archives. Absent on
+   * an in-memory disk, and after `attachStorage`.
    */
   readonly pruneArchives?: ((newPath: string) => AsyncIterable<string>) | undefined;
   /**
@@ -70,8 +71,8 @@ export interface SnapshotStore {
    * Starts to receive a snapshot, and discards any other that the group has not installed. The response is empty. A
    * restart discards the snapshot too.
    *
-   * Fails with `ERAFT_DISK_FULL` if it would not fit, or with `ERAFT_OVERLOADED` if another transfer then uses the
-   * disk, and with `ERAFT_BAD_REQUEST` if the announcement is invalid.
+   * If the snapshot would not fit, the call fails with `ERAFT_OVERLOADED` while another transfer occupies disk space,
+   * and otherwise with `ERAFT_DISK_FULL`. It fails with `ERAFT_BAD_REQUEST` if the announcement is invalid.
    */
   beginReceive(group: number, announcement: SnapshotAnnouncement, tag: number): void;
   /**

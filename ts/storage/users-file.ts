@@ -7,6 +7,9 @@ export interface UsersFile {
   savedUsers(): Uint8Array | null;
   /** Returns the revision of the durable table, or null if none was ever saved. */
   savedUsersRevision(): number | null;
-  /** Replaces the table in the background. The write is retried until it succeeds, and then causes a turn. */
+  /**
+   * Replaces the table in the background. The write is retried until it succeeds, and `StorageOptions.onProgress` is
+   * called afterwards.
+   */
   saveUsers(revision: number, table: Uint8Array): void;
 }
