@@ -9,7 +9,7 @@ import { type Logger, throttledWarn } from '../base/logger.js';
 import type { SharedNumber } from '../base/shared-numbers.js';
 import type { TlsCredentials } from './credentials.js';
 import { describeCertificateError } from './error-messages.js';
-import { authenticatedClientName, authenticatedNodeId, NOT_A_NODE_MESSAGE } from './identity.js';
+import { authenticatedClientName, authenticatedNodeId, NOT_A_NODE, NOT_A_NODE_MESSAGE } from './identity.js';
 import type { ClientCerts } from './options.js';
 import { TLS_REQUIRED_MESSAGE } from './probe.js';
 import { limitTlsRecords } from './record-limits.js';
@@ -81,6 +81,7 @@ export class TlsAcceptor {
     this.#options = options;
     // Without `ca`, a certificate from any public CA would be accepted as a user's identity.
     const requestCert = tls.hasCa && (options.accepts === 'nodes' || tls.clientCerts !== 'off');
+    // `#checkCertificate` rejects unauthorized clients instead of node:tls, so that they are told the reason.
     this.#server = createServer({ ...this.#contextOptions, requestCert, rejectUnauthorized: false });
     this.#server.on('secureConnection', (socket) => this.#onSecure(socket));
     this.#server.on('tlsClientError', (_, socket) => socket.destroy());
@@ -159,7 +160,7 @@ export class TlsAcceptor {
       return `the client certificate ${describeCertificateError(String(socket.authorizationError))}`;
     if (this.#options.accepts === 'nodes') {
       if (!hasCertificate) return 'this port is for nodes and requires a node certificate, but none was presented';
-      return authenticatedNodeId(socket) === 0 ? `the client certificate ${NOT_A_NODE_MESSAGE}` : undefined;
+      return authenticatedNodeId(socket) === NOT_A_NODE ? `the client certificate ${NOT_A_NODE_MESSAGE}` : undefined;
     }
     const isMissing = this.#tls.clientCerts === 'required' && authenticatedClientName(socket) === undefined;
     return isMissing

@@ -7,7 +7,7 @@ import { createSecureContext, type SecureContext } from 'node:tls';
 import { EraftError } from '../base/errors.js';
 import { MiB } from '../base/limits.js';
 import { UNTRUSTED_MESSAGE } from './error-messages.js';
-import { certificateNodeId, checkNodeIdentity, commonNameOf } from './identity.js';
+import { certificateNodeId, checkNodeIdentity, commonNameOf, NOT_A_NODE } from './identity.js';
 import { type ClientTlsOptions, isPath, PEM_FIELDS } from './options.js';
 
 type PemField = (typeof PEM_FIELDS)[number];
@@ -18,7 +18,7 @@ export interface TlsCredentials {
   readonly context: SecureContext;
   /** The SHA-256 fingerprints of the trusted CA certificates. */
   readonly caFingerprints: readonly string[];
-  /** The common name and node id in the local certificate. They are '' and zero if there is no certificate. */
+  /** The common name and node id in the local certificate. They are '' and `NOT_A_NODE` without a certificate. */
   readonly commonName: string;
   readonly nodeId: number;
   /** The earliest expiry in the certificate chain, in milliseconds since the Unix epoch. */
@@ -31,6 +31,8 @@ const FILE_BYTES_MAX = 4 * MiB;
 const CHAIN_LENGTH_MAX = 10;
 /** Matches the result of concatenating files that lack a final line break. OpenSSL then finds neither certificate. */
 const MISSING_LINE_BREAK = /-----END CERTIFICATE-----[ \t]*-----BEGIN/;
+/** Matches most of a line of PEM data, which has 64 characters. */
+const BASE64_LINE = /[A-Za-z0-9+/]{60}/;
 const FIELD_DESCRIPTIONS = { ca: 'the CA certificate', cert: 'the certificate', key: 'the key' } as const;
 const FILE_ERRORS: Readonly<Record<string, string>> = {
   ENOENT: 'the file does not exist',
@@ -87,31 +89,23 @@ export function credentialsFromPem(
   const authorities = parseCertificateField('ca');
   const [leaf, ...intermediates] = parseCertificateField('cert');
   const chain = leaf === undefined ? [] : buildChain(leaf, intermediates, authorities);
+  const nodeId = leaf === undefined ? NOT_A_NODE : certificateNodeId(leaf.toLegacyObject());
   if (leaf !== undefined) {
     const key = orThrow('key', 'is not a complete, unencrypted PEM private key', () =>
       createPrivateKey(pems.key ?? ''),
     );
     if (!leaf.checkPrivateKey(key)) throw invalidPemError(options, 'key', 'does not match the certificate');
-    const problem =
-      checkValidityPeriod(chain) ??
-      (expectedNodeId === undefined
-        ? undefined
-        : checkNodeIdentity(certificateNodeId(leaf.toLegacyObject()), expectedNodeId));
+    let problem = checkValidityPeriod(chain);
+    if (expectedNodeId !== undefined)
+      problem ??= checkNodeIdentity(nodeId, expectedNodeId) ?? checkTrust(chain, authorities);
     if (problem !== undefined) throw invalidPemError(options, 'cert', problem);
-    const isTrusted = chain.some((certificate) => authorities.includes(certificate) && isRoot(certificate));
-    if (expectedNodeId !== undefined && !isTrusted)
-      throw invalidPemError(
-        options,
-        'cert',
-        `${UNTRUSTED_MESSAGE}. The CA file must contain the root, and the certificate file any intermediates`,
-      );
   }
   return {
     pems,
     context: orThrow('cert', 'is too weak for TLS, or has an unsupported type', () => createSecureContext(pems)),
     caFingerprints: authorities.map(({ fingerprint256 }) => fingerprint256),
     commonName: leaf === undefined ? '' : commonNameOf(leaf.toLegacyObject()),
-    nodeId: leaf === undefined ? 0 : certificateNodeId(leaf.toLegacyObject()),
+    nodeId,
     expiresAt: Math.min(...chain.map(expiryOf)),
     hasIntermediateInCa: chain.some((certificate) => authorities.includes(certificate) && !isRoot(certificate)),
   };
@@ -131,7 +125,7 @@ function parseCertificates(pem: string | undefined): X509Certificate[] {
   return certificates;
 }
 
-/** Builds the chain of `leaf`, only for error messages and the expiry time. OpenSSL verifies the actual connections. */
+/** Builds the chain of `leaf`, only for the checks at load time and the expiry. OpenSSL verifies the connections. */
 function buildChain(
   leaf: X509Certificate,
   intermediates: readonly X509Certificate[],
@@ -165,6 +159,12 @@ function checkValidityPeriod(chain: readonly X509Certificate[]): string | undefi
   return undefined;
 }
 
+/** Returns undefined if the chain reaches a trusted root, and otherwise a description as in `checkValidityPeriod`. */
+function checkTrust(chain: readonly X509Certificate[], authorities: readonly X509Certificate[]): string | undefined {
+  if (chain.some((certificate) => authorities.includes(certificate) && isRoot(certificate))) return undefined;
+  return `${UNTRUSTED_MESSAGE}. The CA file must contain the root, and the certificate file any intermediates`;
+}
+
 function isRoot({ subject, issuer }: X509Certificate): boolean {
   return subject === issuer;
 }
@@ -179,6 +179,6 @@ function expiryOf({ validTo }: X509Certificate): number {
  */
 function invalidPemError(options: ClientTlsOptions, field: PemField, problem: string): EraftError {
   const pem = options[field];
-  const source = isPath(pem) && !/[A-Za-z0-9+/]{60}/.test(pem) ? pem : `in tls.${field}`;
+  const source = isPath(pem) && !BASE64_LINE.test(pem) ? pem : `in tls.${field}`;
   return new EraftError('ERAFT_TLS', `${FIELD_DESCRIPTIONS[field]} ${source} ${problem}`);
 }

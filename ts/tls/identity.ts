@@ -15,7 +15,9 @@ const NODE_NAME_PATTERN = /^eraft-node-([1-9]\d{0,9})$/;
 /** The extended key usages serverAuth and clientAuth. A node needs both. */
 const NODE_KEY_USAGE_OIDS = ['1.3.6.1.5.5.7.3.1', '1.3.6.1.5.5.7.3.2'];
 
-/** As the expected id of a certificate, accepts that of any node. No node has this id. */
+/** The node id of a certificate that is missing or is not a node certificate. Real ids start at 1. */
+export const NOT_A_NODE = 0;
+/** An expected node id that every node certificate satisfies. `NOT_A_NODE` never satisfies it. */
 export const ANY_NODE = 0;
 
 /** Follows the words "the certificate". */
@@ -35,11 +37,12 @@ export function commonNameOf({ subject }: PeerCertificate): string {
   return typeof subject?.CN === 'string' ? subject.CN : '';
 }
 
-/** Returns the node id in a certificate, or zero if it is not a node certificate. */
+/** Returns the node id in a certificate, or `NOT_A_NODE` if it is not a node certificate. */
 export function certificateNodeId(certificate: PeerCertificate): number {
+  // A certificate without this extension may be used for any purpose (RFC 5280, section 4.2.1.12).
   const usages = certificate.ext_key_usage ?? NODE_KEY_USAGE_OIDS;
-  if (!NODE_KEY_USAGE_OIDS.every((usage) => usages.includes(usage))) return 0;
-  return Number(NODE_NAME_PATTERN.exec(commonNameOf(certificate))?.[1] ?? 0);
+  if (!NODE_KEY_USAGE_OIDS.every((usage) => usages.includes(usage))) return NOT_A_NODE;
+  return Number(NODE_NAME_PATTERN.exec(commonNameOf(certificate))?.[1] ?? NOT_A_NODE);
 }
 
 /**
@@ -47,7 +50,7 @@ export function certificateNodeId(certificate: PeerCertificate): number {
  * otherwise a description to follow the words "the certificate".
  */
 export function checkNodeIdentity(actualId: number, expectedId: number): string | undefined {
-  if (actualId === 0) return NOT_A_NODE_MESSAGE;
+  if (actualId === NOT_A_NODE) return NOT_A_NODE_MESSAGE;
   return expectedId === ANY_NODE || actualId === expectedId
     ? undefined
     : `is for node ${actualId}, not for node ${expectedId}`;
@@ -57,9 +60,9 @@ export function isEncrypted(socket: Socket): socket is TLSSocket {
   return 'encrypted' in socket;
 }
 
-/** Returns the node id in the remote side's verified certificate, or zero if there is none. */
+/** Returns the node id in the remote side's verified certificate, or `NOT_A_NODE` if there is none. */
 export function authenticatedNodeId(socket: Socket): number {
-  return isEncrypted(socket) && socket.authorized ? certificateNodeId(socket.getPeerCertificate()) : 0;
+  return isEncrypted(socket) && socket.authorized ? certificateNodeId(socket.getPeerCertificate()) : NOT_A_NODE;
 }
 
 /**

@@ -1,4 +1,4 @@
-// Protects a TLS socket from a client without a token whose records cost much more to receive than to send.
+// Some TLS records cost much more to receive than to send. This file limits them for unauthenticated clients.
 import type { Socket } from 'node:net';
 import type { Clock } from '../base/clock.js';
 import { isEncrypted } from './identity.js';

@@ -17,8 +17,8 @@ export interface TlsStatus {
 }
 
 /**
- * The TLS setups of a node: its own, followed by that of its server if that has another certificate. The last one
- * therefore applies to clients.
+ * The one or two TLS setups of a node: the node's own, followed by its server's if the server has a different
+ * certificate. The last setup therefore applies to clients.
  */
 type TlsSetups = Iterable<{ readonly status: TlsStatus; readonly clientCerts: ClientCerts }>;
 

@@ -63,12 +63,13 @@ export class TlsContext implements TlsCredentialSource {
   readonly #watchers = new Map<ReloadListener, PrepareReload | undefined>();
   #timer: Timer | undefined;
   /** The result of the last poll: the file contents, or the error message if they could not be read. */
-  #lastRead: PemTexts | string = '';
+  #lastRead: PemTexts | string | undefined;
   #reloadError: string | undefined;
 
   private constructor(options: AnyTlsOptions, pems: PemTexts, { hasPeers, clock, logger }: TlsDeps, copied?: TlsCopy) {
     this.#isCopy = copied !== undefined;
-    this.#plainConnectionsMemory = copied?.plainConnectionsMemory ?? new SharedArrayBuffer(8);
+    this.#plainConnectionsMemory =
+      copied?.plainConnectionsMemory ?? new SharedArrayBuffer(Float64Array.BYTES_PER_ELEMENT);
     this.plainConnections = new SharedNumber(this.#plainConnectionsMemory);
     this.options = options;
     this.hasCa = options.ca !== undefined;
@@ -192,7 +193,7 @@ export class TlsContext implements TlsCredentialSource {
           hosts,
         });
     } catch (error) {
-      this.credentials = old; // The next poll then retries.
+      this.credentials = old; // A listener may have thrown after the switch. The next poll then retries.
       return (error as Error).message;
     }
     this.logger.info('reloaded the TLS files', { event: 'tls-reloaded', name: this.credentials.commonName });
