@@ -35,11 +35,38 @@ export interface LocalIdentity {
  * @param dialledId - The id of the node that this node dialled, or null for an incoming connection.
  */
 export function validateHello(local: LocalIdentity, hello: PeerHello, dialledId: NodeId | null): Refusal | null {
+  return (
+    checkCluster(local, hello) ??
+    checkNodeIds(local, hello, dialledId) ??
+    checkDirectoryIds(local, hello) ??
+    checkVersion(local, hello)
+  );
+}
+
+/**
+ * Compares the bootstrap ids. Also compares the cluster ids (`cluster` in the hello) if both sides have one; a node
+ * learns its cluster id from the log.
+ */
+function checkCluster(local: LocalIdentity, { node, bootstrapId, cluster }: PeerHello): Refusal | null {
+  const publicReason = 'this node belongs to a different cluster';
+  if (bootstrapId !== local.bootstrapId) {
+    const reason = `node ${node} belongs to a cluster with a different name, initial members, source backup or state machine type`;
+    return refusal('ERAFT_WRONG_CLUSTER', reason, publicReason);
+  }
+  if (cluster === local.clusterId || cluster === undefined || local.clusterId === undefined) return null;
+  return refusal(
+    'ERAFT_WRONG_CLUSTER',
+    `node ${node} belongs to cluster ${cluster}, not ${local.clusterId}`,
+    publicReason,
+  );
+}
+
+/** Checks that the two sides are different nodes, and that each is the node that the other expects. */
+function checkNodeIds(local: LocalIdentity, hello: PeerHello, dialledId: NodeId | null): Refusal | null {
   const { node } = hello;
-  const clusterMismatch = checkCluster(local, hello);
-  if (clusterMismatch !== null) return clusterMismatch;
   const isItself = node === local.nodeId && hello.directoryId === local.directoryId;
-  // A node that has taken over the address of a lost member dials itself. The check of `hello.to` explains that.
+  // A node that has taken over the address of a lost member dials itself. On the accepting side, this case is left to
+  // the check of `hello.to` below, whose message advises replacing the lost member.
   const hasDialledOwnAddress = isItself && dialledId === null && hello.to !== node;
   if (node === local.nodeId && !hasDialledOwnAddress) {
     if (isItself && dialledId !== null && dialledId !== node)
@@ -60,25 +87,7 @@ export function validateHello(local: LocalIdentity, hello: PeerHello, dialledId:
       `node ${local.nodeId} now runs at that address. If addresses have changed, update --peers on all nodes. Only if node ${hello.to} is permanently lost, run: eraft node replace ${hello.to} ${local.nodeId}`,
     );
   }
-  return checkDirectoryIds(local, hello) ?? checkVersion(local, hello);
-}
-
-/**
- * Compares the bootstrap ids. Also compares the cluster ids (`cluster` in the hello) if both sides have one; a node
- * learns its cluster id from the log.
- */
-function checkCluster(local: LocalIdentity, { node, bootstrapId, cluster }: PeerHello): Refusal | null {
-  const publicReason = 'this node belongs to a different cluster';
-  if (bootstrapId !== local.bootstrapId) {
-    const reason = `node ${node} belongs to a cluster with a different name, initial members, source backup or state machine type`;
-    return refusal('ERAFT_WRONG_CLUSTER', reason, publicReason);
-  }
-  if (cluster === local.clusterId || cluster === undefined || local.clusterId === undefined) return null;
-  return refusal(
-    'ERAFT_WRONG_CLUSTER',
-    `node ${node} belongs to cluster ${cluster}, not ${local.clusterId}`,
-    publicReason,
-  );
+  return null;
 }
 
 function checkDirectoryIds(local: LocalIdentity, { node, directoryId, knownDirectoryId }: PeerHello): Refusal | null {

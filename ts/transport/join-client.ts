@@ -8,7 +8,7 @@ import { describeTlsError } from '../tls/error-messages.js';
 import { ANY_NODE } from '../tls/identity.js';
 import type { TlsContext } from '../tls/tls.js';
 import { parseHostPort } from './address.js';
-import { TcpConnection } from './tcp-connection.js';
+import { TcpConnection, UNKNOWN_PEER } from './tcp-connection.js';
 
 /**
  * Sends a request to join a cluster, on behalf of a node that is not a member yet. The request is encoded in the client
@@ -31,7 +31,7 @@ export function sendJoinRequest(
     const unexpected = (): never => {
       throw new Error('unexpected frame instead of a join response');
     };
-    const connection = new TcpConnection(socket, new FrameReader(LIMITS.peerFrameBytesMax), /* peerId: unknown */ 0, {
+    const connection = new TcpConnection(socket, new FrameReader(LIMITS.peerFrameBytesMax), UNKNOWN_PEER, {
       onHello: unexpected,
       onRefusal: (_, { code, reason }) => reject(new EraftError(code, `${address}: ${reason}`)),
       onFrame: unexpected,

@@ -11,7 +11,7 @@ import type { TlsContext } from '../tls/tls.js';
 import { type HostPort, isLoopback, parseHostPort } from './address.js';
 import type { JoinConnection } from './network.js';
 import { encodeTlsRefusal } from './peer-tls.js';
-import { TcpConnection, type TcpConnectionEvents } from './tcp-connection.js';
+import { TcpConnection, type TcpConnectionEvents, UNKNOWN_PEER } from './tcp-connection.js';
 
 export interface PeerListenerOptions {
   /** The `host:port` to listen on. */
@@ -165,7 +165,7 @@ export class PeerListener {
     });
   }
 
-  /** Debian maps a machine's own name to 127.0.1.1. */
+  /** Warns if the host name resolves to a loopback address, as a machine's own name does on Debian (127.0.1.1). */
   #warnIfNameIsLoopback(): void {
     const { host } = this.#address;
     const { address } = this.#server.address() as AddressInfo;
@@ -211,11 +211,11 @@ export class PeerListener {
     const connection = new TcpConnection(
       socket,
       new FrameReader(PEER_HELLO_BYTES_MAX),
-      /* peerId: unknown */ 0,
+      UNKNOWN_PEER,
       this.#options.events,
     );
     socket.on('data', (chunk: Buffer) => {
-      // A joining node tries its address as a client port first, so an HTTP request is no reason for a warning.
+      // A joining node first tries each join address as a client port, so an HTTP request is no reason for a warning.
       if (connection.receivedBytes === 0 && chunk.toString('latin1', 0, 4) === 'GET ') {
         this.#options.logger.debug('closed an HTTP connection to the peer port', { from: connection.remoteAddress });
         connection.close('received an HTTP request');

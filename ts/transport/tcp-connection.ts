@@ -12,7 +12,13 @@ import {
 } from '../proto/peer-hello.js';
 import type { NodeId } from './address.js';
 
+/** The `peerId` of a connection whose other side has not identified itself. Real ids start at 1. */
+export const UNKNOWN_PEER: NodeId = 0;
+
+/** How long `end` waits for the other side to read more of the queued frames. */
 const END_TIMEOUT_MS = 2_000;
+/** A connection that has sent nothing for this many watchdog ticks sends a ping. */
+export const PING_AFTER_TICKS = 2;
 /** Up to this many bytes per flush are copied into one buffer, which costs less than writing several parts. */
 const SEND_BUFFER_BYTES = 16 * KiB;
 /**
@@ -52,7 +58,7 @@ export interface TcpConnectionEvents {
  * refusals. Timeouts are counted in ticks of `TcpNetwork`'s watchdog timer.
  */
 export class TcpConnection {
-  /** The peer's node id. On an accepted connection, it is zero until the handshake completes. */
+  /** The peer's node id. On an accepted connection, it is `UNKNOWN_PEER` until the handshake completes. */
   peerId: NodeId;
   /** The peer's incarnation. Undefined until the handshake completes. */
   incarnation: string | undefined;
@@ -64,9 +70,9 @@ export class TcpConnection {
   sentBytes = 0;
   receivedFrames = 0;
   receivedBytes = 0;
-  /** Watchdog ticks since data was last received. `ticksSinceSend` is the same for sending. */
+  /** Watchdog ticks since data was last received. */
   ticksSinceReceive = 0;
-  ticksSinceSend = 0;
+  #ticksSinceSend = 0;
   #stalledTicks = 0;
   /** The total bytes that had left the send queue at the last tick. */
   #drainedBytes = 0;
@@ -143,7 +149,7 @@ export class TcpConnection {
     this.#stalledTicks = queued > 0 && drained === this.#drainedBytes ? this.#stalledTicks + 1 : 0;
     this.#drainedBytes = drained;
     if (this.#stalledTicks > STALLED_TICKS_MAX) this.close('the peer has stopped reading');
-    else if (queued === 0 && ++this.ticksSinceSend > 1) {
+    else if (queued === 0 && ++this.#ticksSinceSend >= PING_AFTER_TICKS) {
       this.send(encodeRaftFrame([]), /* tail */ []); // A frame without Raft messages serves as the ping.
       this.flush();
     }
@@ -185,7 +191,7 @@ export class TcpConnection {
     } else this.#queueParts(prefixAndHead, tail, onWritten);
     this.sentBytes += bytes;
     this.sentFrames++;
-    this.ticksSinceSend = 0;
+    this.#ticksSinceSend = 0;
   }
 
   /** Queues a frame in the socket, without copying it. */

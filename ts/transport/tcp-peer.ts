@@ -19,13 +19,14 @@ import {
   refusedByPeer,
   refusedLocally,
 } from './peer-error.js';
-import { TcpConnection, type TcpConnectionEvents } from './tcp-connection.js';
+import { PING_AFTER_TICKS, TcpConnection, type TcpConnectionEvents } from './tcp-connection.js';
 
 // A dialled connection that receives nothing for this many watchdog ticks is redialled.
 const SILENT_TICKS_MAX = 6;
 /**
- * The timeout of a dial starts at `SILENT_TICKS_MAX`, and doubles up to these factors. That of the TCP connection is
- * low, because the kernel repeats its SYN at growing intervals, which would delay the recovery from a partition.
+ * The timeout of a dial starts at `SILENT_TICKS_MAX`, and doubles up to these factors. The factor for opening the TCP
+ * connection is low, because the kernel repeats its SYN at growing intervals, so a long attempt would delay the
+ * recovery from a partition.
  */
 const DIAL_FACTOR_MAX = { connecting: 2, handshake: 8 };
 const REDIAL_BACKOFF = { initialMs: 50, maxMs: 3_000 };
@@ -138,7 +139,7 @@ export class TcpPeer {
   /** Replaces the addresses, unless the list is empty. Dialling starts with the first address. */
   setAddresses(addresses: readonly HostPort[]): void {
     if (addresses.length === 0 || isDeepStrictEqual(addresses, this.#addresses)) return;
-    const hadNoAddress = this.#address === null;
+    const hadNoAddress = this.#nextAddress === null;
     this.#addresses = addresses;
     this.#failedDials = 0;
     this.#timedOutDials = 0;
@@ -186,15 +187,18 @@ export class TcpPeer {
     if (this.#error !== null && this.#deps.clock.now() - this.#errorAt > ERROR_EXPIRY_MS) this.#reportError(null);
   }
 
-  /** The limit of a dial grows only once all addresses have had their turn, so a dead one does not delay the others. */
+  /** Closes a dialled connection that has received nothing for `SILENT_TICKS_MAX`, unless its dial has more time. */
   #onSilence(connection: TcpConnection): void {
+    if (connection.isEstablished) {
+      connection.close('the peer has stopped sending');
+      return;
+    }
+    // The timeout doubles only after all addresses have been tried, so that a dead address does not delay the others.
     const rounds = Math.floor(this.#timedOutDials / Math.max(1, this.#addresses.length));
     const factor = Math.min(2 ** rounds, DIAL_FACTOR_MAX[connection.socket.connecting ? 'connecting' : 'handshake']);
-    if (connection.isEstablished) connection.close('the peer has stopped sending');
-    else if (connection.ticksSinceReceive > factor * SILENT_TICKS_MAX) {
-      this.#timedOutDials++;
-      connection.close(`timed out waiting for ${this.#dialStep?.()}`);
-    }
+    if (connection.ticksSinceReceive <= factor * SILENT_TICKS_MAX) return;
+    this.#timedOutDials++;
+    connection.close(`timed out waiting for ${this.#dialStep?.()}`);
   }
 
   counters(): PeerCounters {
@@ -216,7 +220,7 @@ export class TcpPeer {
    * The address to dial next, or null if none is known. Rotates through the known addresses and the one that the peer
    * advertised in `hello`.
    */
-  get #address(): HostPort | null {
+  get #nextAddress(): HostPort | null {
     const addresses = this.#allAddresses;
     return addresses[this.#failedDials % addresses.length] ?? null;
   }
@@ -228,7 +232,7 @@ export class TcpPeer {
 
   /** Opens the connection on which this node receives from the peer. A null `tls` dials in plaintext. */
   #dial(tls = this.#deps.tls ?? null): void {
-    const address = this.#address;
+    const address = this.#nextAddress;
     if (this.#closed || address === null) return;
     const reader = new FrameReader(LIMITS.peerFrameBytesMax);
     reader.frameBytesMax = PEER_HELLO_BYTES_MAX; // until the handshake completes
@@ -255,7 +259,8 @@ export class TcpPeer {
   #dialBack(): void {
     const now = this.#deps.clock.now();
     const receiveConnection = this.#receiveConnection;
-    // An earlier dial counts as stuck if it is still connecting after a watchdog tick, or has needed additional time.
+    // An earlier dial counts as stuck if it is still connecting after one watchdog tick, or if its handshake has been
+    // silent for longer than the initial timeout.
     const ticksMax = receiveConnection?.socket.connecting ? 0 : SILENT_TICKS_MAX;
     const stuck = receiveConnection !== undefined && receiveConnection.ticksSinceReceive > ticksMax;
     if ((receiveConnection !== undefined && !stuck) || now - this.#lastDialBackAt < DIAL_BACK_INTERVAL_MS) return;
@@ -311,9 +316,9 @@ export class TcpPeer {
       return;
     }
     // If the address has changed since the dial, the failure says nothing about the new one.
-    if (!connection.isEstablished && isDeepStrictEqual(this.#address, this.#dialledAddress)) {
-      if (!connection.refused && this.#address !== null)
-        this.#reportError(dialError(this.#address, connection, reason));
+    if (!connection.isEstablished && isDeepStrictEqual(this.#nextAddress, this.#dialledAddress)) {
+      if (!connection.refused && this.#nextAddress !== null)
+        this.#reportError(dialError(this.#nextAddress, connection, reason));
       this.#failedDials++;
     }
     this.#backoff.cancel();
@@ -327,7 +332,7 @@ export class TcpPeer {
   onAccepted(connection: TcpConnection, hello: PeerHello): void {
     const current = this.#receiveConnection;
     if (this.#connected && current !== undefined && current.incarnation !== hello.incarnation) {
-      // A second process claims the id of a connected peer. Its connection is parked until `#checkDuplicate` can tell
+      // A second process claims the id of a connected peer. Its connection is on hold until `#checkDuplicate` can tell
       // a restart from a copied data directory.
       this.#duplicate?.connection.close('superseded by a newer connection for the same node');
       this.#duplicate = { connection, hello, receivedBytes: current.receivedBytes, ticksWaited: 0 };
@@ -367,9 +372,9 @@ export class TcpPeer {
    */
   #checkDuplicate(duplicate: DuplicateConnection): void {
     const receiveConnection = this.#receiveConnection;
-    // Wait two ticks, so that the first process has had time to send a ping.
+    // Wait until the first process has had time to send a ping.
     if (
-      ++duplicate.ticksWaited < 2 ||
+      ++duplicate.ticksWaited < PING_AFTER_TICKS ||
       receiveConnection === undefined ||
       receiveConnection.receivedBytes === duplicate.receivedBytes
     )
