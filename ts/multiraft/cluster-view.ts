@@ -121,6 +121,12 @@ export class ClusterView {
     return admission.warning || lifecycle.problem || this.metaReplica.snapshotProgress;
   }
 
+  /** True if `statusNote` reports the progress of an incoming snapshot, and not a fault. */
+  get isReceivingSnapshot(): boolean {
+    const { problem } = this;
+    return problem === undefined ? this.statusNote !== undefined : problem === this.metaReplica.snapshotProgress;
+  }
+
   /**
    * A note for the node's status: `this.problem` if there is one, or else the progress of an incoming shard snapshot.
    * Undefined if there is neither.

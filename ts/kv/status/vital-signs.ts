@@ -81,9 +81,7 @@ export class VitalSigns {
       syncPendingMs: Math.round(cluster.progress.syncPendingMicros / 1000),
       // Each election in the meta group raises its term.
       elections: sample.term - oldestSample.term,
-      // True while a shard's Raft snapshot is being received. `statusNote` describes its progress, unless the node has
-      // a `problem` to report instead. A snapshot of the meta group counts as a `problem`.
-      receiving: cluster.problem === undefined && cluster.statusNote !== undefined,
+      receiving: cluster.isReceivingSnapshot,
       lags: this.#followerLags(),
       ...this.resourceUsage(),
     };
