@@ -135,3 +135,5 @@ export function toJsonBytes(bytes: Uint8Array): JsonBytes {
   }
   return { base64: Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('base64') };
 }
+
+export const NO_BYTES: OwnedBytes = new Uint8Array(0);

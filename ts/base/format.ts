@@ -10,7 +10,7 @@ export function formatBytes(bytes: number | undefined): string {
 
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
-const DAY_MS = 24 * HOUR_MS;
+export const DAY_MS = 24 * HOUR_MS;
 
 export function formatDuration(ms: number): string {
   if (ms < 10) return `${Number(ms.toPrecision(2))} ms`;

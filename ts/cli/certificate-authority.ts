@@ -1,6 +1,7 @@
 // A minimal certificate authority (CA). It uses ECDSA keys on the P-256 curve, which all common TLS clients support.
 import { createPrivateKey, KeyObject, randomBytes, webcrypto } from 'node:crypto';
 import { isIP } from 'node:net';
+import { DAY_MS } from '../base/format.js';
 import * as x509 from './libraries/x509.js';
 
 /** A certificate and its private key, both PEM-encoded. */
@@ -17,7 +18,6 @@ export interface CertificateSubject {
 }
 
 const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' };
-const DAY_MS = 86_400_000;
 /** Ten years, including leap days. */
 const AUTHORITY_VALIDITY_DAYS = 3_653;
 

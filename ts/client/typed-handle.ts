@@ -2,6 +2,7 @@
 // which sends it to the right shard. See key-value.ts for the documentation of the methods.
 
 import type { Bytes } from '../base/bytes.js';
+import { NO_BYTES } from '../base/bytes.js';
 import { wrongType } from '../base/known-options.js';
 import { traced } from '../base/tracing.js';
 import { COMMAND, COMMAND_FLAG, type Command, createCommand, NO_OPERANDS } from '../proto/command-batch.js';
@@ -115,7 +116,6 @@ export interface KeyValueServices extends ClientDeps {
 
 /** Passed as `resultKeys` for calls whose result contains no `Entry`. */
 const NO_RESULT_KEYS: readonly RetainedBytes[] = [];
-const NO_BYTES = new Uint8Array(0);
 
 /** The `resolve` function of a promise of any type. */
 type Resolve = (value: never) => void;

@@ -1,10 +1,9 @@
 // The doctor's check of certificate expiry, and of whether TLS is fully enabled.
-import { formatCount, formatDuration, formatIdList } from '../base/format.js';
+import { DAY_MS, formatCount, formatDuration, formatIdList } from '../base/format.js';
 import type { NodeStatus } from '../proto/status.js';
 import { LOCAL_ADDRESS } from './addresses.js';
 import { type Check, type Finding, idsOf } from './finding.js';
 
-const DAY_MS = 86_400_000;
 /** Most automated certificate authorities renew 30 days before expiry, so this warns only after a missed renewal. */
 const EXPIRY_WARNING_MS = 21 * DAY_MS;
 const EXPIRY_CRITICAL_MS = 3 * DAY_MS;

@@ -16,6 +16,7 @@
 import { randomBytes } from 'node:crypto';
 import { ByteBuffer as FlatBuffer } from 'flatbuffers';
 import type { Bytes } from '../base/bytes.js';
+import { NO_BYTES } from '../base/bytes.js';
 import type { Random } from '../base/clock.js';
 import { FRAME, FRAME_HEADER_BYTES, META_GROUP, writeFrameHeader } from './frame.js';
 import { CommandBatch } from './generated/command/command-batch.js';
@@ -119,8 +120,6 @@ const DATA_POINTER_OFFSET = 60;
 const HEADERS_OFFSET = 72;
 /** The size of an empty batch, without the frame header. */
 export const EMPTY_BATCH_BYTES = HEADERS_OFFSET + 4;
-
-const NO_BYTES = new Uint8Array(0);
 
 /** Accumulates encoded commands until they are copied into one or more frames. */
 export class CommandBuffer {

@@ -1,4 +1,6 @@
 // The replicated setting of continuous backup, and its status.
+
+import { DAY_MS } from '../base/format.js';
 import { hasFields, isListOf, isNumber, isOptional, isString } from './json-validators.js';
 
 /** Where and how a cluster backs itself up. */
@@ -77,7 +79,6 @@ export interface BackupStatus {
 /** How long another history in the target is reported as a fault, after it was last seen. */
 export const OTHER_HISTORY_ALERT_MS = 6 * 3_600_000;
 
-const DAY_MS = 86_400_000;
 export const BACKUP_DEFAULTS = { fullEveryMs: DAY_MS, retentionMs: 7 * DAY_MS } as const;
 export const BACKUP_PERIOD_MS_MIN = 1_000;
 /** How long a node that stops, or a client that turns backup off, waits for a last restore point. */

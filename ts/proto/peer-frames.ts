@@ -18,6 +18,7 @@
 import { crc32 } from 'node:zlib';
 import type { Builder } from 'flatbuffers';
 import type { OwnedBytes } from '../base/bytes.js';
+import { NO_BYTES } from '../base/bytes.js';
 import type { Random } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { HEALTH, type LogEntry, type Message } from '../raft/messages.js';
@@ -48,9 +49,9 @@ export const PEER_FRAME = {
   readRounds: 12,
 } as const;
 
-const HEAD_LENGTH_OFFSET = 4;
+export const HEAD_LENGTH_OFFSET = 4;
 const BODY_CRC_OFFSET = 8;
-const KIND_OFFSET = 12;
+export const KIND_OFFSET = 12;
 const VERSION_OFFSET = 13;
 const RESERVED_OFFSET = 14;
 const SEQUENCE_OFFSET = 16;
@@ -127,8 +128,6 @@ export function stampPeerFrameSequence(sealed: Uint8Array, sequence: number): vo
   putU32(sealed, SEQUENCE_OFFSET, sequence);
   putU32(sealed, PREFIX_CRC_OFFSET, crc32OfRange(sealed, 0, PREFIX_CRC_OFFSET));
 }
-
-const NO_BYTES = new Uint8Array(0);
 
 /** Returns a sealed frame with a copy of `head`. `tailBytes` is the size of the tail, which is sent separately. */
 export function encodePeerFrame(kind: number, head: Uint8Array, tailBytes = 0): Uint8Array {

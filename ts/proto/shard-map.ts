@@ -1,7 +1,7 @@
 // Codec for the shard map. A cluster may have 100,000 shards, so the start keys are prefix-compressed.
 
 import { Builder } from 'flatbuffers';
-import { compareBytes } from '../base/bytes.js';
+import { compareBytes, NO_BYTES } from '../base/bytes.js';
 import { LIMITS, MiB } from '../base/limits.js';
 import { encodeFrame, FRAME, META_GROUP } from './frame.js';
 import { ShardHeader } from './generated/client/shard-header.js';
@@ -9,8 +9,6 @@ import { ShardMap as Wire } from './generated/client/shard-map.js';
 import { SHARD_MAP } from './generated/client/slots.js';
 import { u16At, u32At } from './integers.js';
 import { malformed, type Span, TableReader } from './table-reader.js';
-
-const NO_BYTES = new Uint8Array(0);
 
 export interface ShardMap {
   /** Increases with every change that the responding node has seen. */

@@ -4,7 +4,14 @@
 // As over TCP, two nodes are connected once each has accepted the other's hello.
 import type { Clock, Random } from '../base/clock.js';
 import { LIMITS } from '../base/limits.js';
-import { FrameReader, PEER_FRAME, PEER_PREFIX_BYTES, stampPeerFrameSequence } from '../proto/peer-frames.js';
+import {
+  FrameReader,
+  HEAD_LENGTH_OFFSET,
+  KIND_OFFSET,
+  PEER_FRAME,
+  PEER_PREFIX_BYTES,
+  stampPeerFrameSequence,
+} from '../proto/peer-frames.js';
 import { decodePeerHello, encodePeerHello } from '../proto/peer-hello.js';
 import { copySlice } from '../proto/table-reader.js';
 import type { NodeId } from './address.js';
@@ -37,10 +44,6 @@ export interface ReceiverLoop {
   /** Calls `run` when the process next polls its sockets: immediately, unless the process is paused. */
   poll(run: () => void): void;
 }
-
-/** The offsets of two fields in a frame's fixed-size prefix. */
-const HEAD_LENGTH_OFFSET = 4;
-const KIND_OFFSET = 12;
 
 const NEVER_PAUSED_LOOP: ReceiverLoop = { paused: false, poll: (run) => run() };
 

@@ -1,3 +1,4 @@
+import { NO_BYTES } from '../../base/bytes.js';
 import { sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { ALL_KEYS } from '../../base/key-range.js';
@@ -29,7 +30,6 @@ const PROBE_TIMEOUT_MS = 60_000;
 /** How long to retry a peer that is sending a shard. Long enough to re-establish a broken connection. */
 const PEER_RETRY_TIMEOUT_MS = 4_000;
 
-const EMPTY_BYTES = new Uint8Array(0);
 const WHOLE_STORE = { ranges: [{ first: '', end: '' }] };
 
 type BackupSourceDeps = NodeDeps<'cluster' | 'stateMachine' | 'clock' | 'wallClocks' | 'random'> &
@@ -178,7 +178,7 @@ export class BackupSource {
    * Streams one shard from the RocksDB read snapshot that this node has pinned for the cross-shard snapshot
    * `snapshotId`.
    */
-  streamLocalShard(snapshotId: number, group: number, content: Uint8Array = EMPTY_BYTES): ByteStream {
+  streamLocalShard(snapshotId: number, group: number, content: Uint8Array = NO_BYTES): ByteStream {
     return streamSnapshot(this.#deps.snapshots, group, snapshotId, content);
   }
 

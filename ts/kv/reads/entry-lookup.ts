@@ -11,7 +11,7 @@
 //          version in both reads was not written and did not expire between them, so all entries were current when
 //          the last shard was read.
 // Tested:  test/unit/scenarios/cached-entries.test.ts, and the simulator's history checker.
-import { type Bytes, copyBytes, type OwnedBytes } from '../../base/bytes.js';
+import { type Bytes, copyBytes, NO_BYTES, type OwnedBytes } from '../../base/bytes.js';
 import { DEBUG_ASSERTIONS, invariant } from '../../base/invariant.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import type { CollectionType } from '../../proto/collection-type.js';
@@ -28,7 +28,6 @@ import { type Freshness, ValueLookup, type ValueSource } from './value-lookup.js
 const KEYS_MAX = 1_024;
 const BATCH_BYTES_MAX = 64 * KiB;
 const RESULT_BYTES_MAX = LIMITS.valueBytesMax + 64 * KiB;
-const NO_BYTES = new Uint8Array(0);
 
 export interface CachedEntry {
   readonly value: OwnedBytes;

@@ -1,3 +1,4 @@
+import { NO_BYTES } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { decodeCloseReadSnapshot, encodeCloseReadSnapshot } from '../../proto/connection-frames.js';
 import { encodeFrame, FRAME, frameBody } from '../../proto/frame.js';
@@ -13,8 +14,6 @@ import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
 import type { LocalShard } from '../shard.js';
 import { ReadSnapshotTracker } from './read-snapshots.js';
 import { NEVER_WAIT } from './revision-waits.js';
-
-const EMPTY_BYTES = new Uint8Array(0);
 
 interface ScanHandlerDeps extends NodeDeps<'cluster' | 'stateMachine' | 'clock'> {
   readonly client: InternalClient;
@@ -92,7 +91,7 @@ export class ScanHandler {
     if (pending.mustNotForward) this.#deps.stateMachine.closeReadSnapshot(snapshotId);
     else this.#closeSnapshot(snapshotId, pending.group);
     pending.reply(
-      encodeFrame(FRAME.readSnapshotClosed, pending.group, pending.requestId, /* deadlineMs */ 0, EMPTY_BYTES),
+      encodeFrame(FRAME.readSnapshotClosed, pending.group, pending.requestId, /* deadlineMs */ 0, NO_BYTES),
     );
   }
 

@@ -1,5 +1,6 @@
+import { NO_BYTES } from '../../base/bytes.js';
 import type { LogEntry, ReplicaId } from '../../raft/messages.js';
-import { NO_BYTES, type Slab } from './staging.js';
+import type { Slab } from './staging.js';
 
 /** The location of one entry's record, and the header fields that the Raft core does not track. */
 export interface StagedRecord {

@@ -1,6 +1,7 @@
 // Buffers for records. The Raft core handles only indexes, terms and sizes, so the bytes are kept here until they are
 // submitted to the WAL, normally in the same turn.
 
+import { NO_BYTES } from '../../base/bytes.js';
 import { FreeList } from '../../base/free-list.js';
 import { RECORD_HEADER_BYTES } from '../../storage/index.js';
 
@@ -11,7 +12,6 @@ export function recordBytes(payloadBytes: number): number {
   return RECORD_HEADER_BYTES + Math.ceil(payloadBytes / RECORD_ALIGN) * RECORD_ALIGN;
 }
 
-export const NO_BYTES: Uint8Array = new Uint8Array(0);
 const BUFFER_BYTES = 16 * 1024;
 /** The maximum total size of the buffers that the pool keeps for reuse. */
 const POOL_BYTES_MAX = 16 * 1024 * 1024;

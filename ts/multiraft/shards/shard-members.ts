@@ -1,9 +1,9 @@
+import { NO_BYTES } from '../../base/bytes.js';
 import type { Build } from '../../base/feature-level.js';
 import type { ShardDescriptor } from '../../proto/control-messages.js';
 import type { GroupConf } from '../../proto/group-conf.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { ConfState, ReplicaId } from '../../raft/messages.js';
-import { NO_BYTES } from '../log/staging.js';
 import type { GroupMembers } from '../membership/group-members.js';
 import type { KnownMembers } from '../membership/recovery-quorum.js';
 
