@@ -130,7 +130,10 @@ fn preserving_tables(
             error.code,
             "cannot open the store on a full disk",
             &error.message,
-            &format!("you can also move {} to another disk", kept.display()),
+            &format!(
+                "to free space, move {} to another disk, and keep it until the node serves",
+                kept.display()
+            ),
             "no acknowledged write was affected",
         )),
         (opened, _) => opened,
