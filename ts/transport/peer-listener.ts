@@ -83,6 +83,7 @@ export class PeerListener {
         throw new EraftError(inUse ? 'ERAFT_PORT_IN_USE' : 'ERAFT_IO', problem, { cause: error });
       this.#retryListen(problem);
     }
+    if (this.#closed) return;
     this.#tlsAcceptor = this.#options.tls?.createAcceptor({
       accepts: 'nodes',
       onAccepted: (socket) => this.#startConnection(socket),
