@@ -254,7 +254,11 @@ impl Preallocator {
                 Ok(self.handle_disk_full(shared))
             }
             result => {
-                self.halvings = 0;
+                // Keep the count until the spare is complete. If the file system cannot reserve
+                // space, any later chunk may still fail, and the next attempt must be smaller.
+                if self.partial.is_none() {
+                    self.halvings = 0;
+                }
                 result.map(|()| true)
             }
         }
@@ -404,23 +408,41 @@ impl PartialSpare {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::MemoryFileSystem;
+    use crate::sys::{Fault, MemoryFileSystem};
     use crate::wal::layout::segment_path;
     use crate::wal::state::State;
 
-    #[test]
-    fn a_new_spare_does_not_replace_a_segment_that_was_recycled_while_it_was_zeroed() {
-        let segment_bytes = 2 * IO_CHUNK_BYTES;
+    const DIR: &str = "/log";
+
+    fn empty_wal(segment_bytes: u64) -> (Preallocator, SharedState, Arc<MemoryFileSystem>) {
         let options = WalOptions::stepped(segment_bytes);
         let clock = options.clock_micros.clone();
         let shared = SharedState::new(State::default(), Arc::new(|| ()), clock);
         let fs = Arc::new(MemoryFileSystem::new());
-        let dir = Path::new("/log");
-        fs.create_dir(dir).unwrap();
-        let mut preallocator = Preallocator::new(fs.clone(), dir.into(), options, 0);
+        fs.create_dir(Path::new(DIR)).unwrap();
+        let preallocator = Preallocator::new(fs.clone(), DIR.into(), options, 0);
+        (preallocator, shared, fs)
+    }
+
+    #[test]
+    fn a_disk_that_fills_while_each_spare_is_zeroed_is_reported_as_full() {
+        let (mut preallocator, shared, fs) = empty_wal(2 * HALVED_BYTES_MIN);
+        for bytes in [2 * HALVED_BYTES_MIN, HALVED_BYTES_MIN] {
+            preallocator.step(&shared).unwrap(); // creates the file, and zeroes its first chunk
+            assert_eq!(fs.used_bytes(), bytes);
+            fs.fail_at(fs.operation_count() + 1, Fault::Full);
+            preallocator.step(&shared).unwrap();
+        }
+        assert!(shared.state.lock().disk_full);
+    }
+
+    #[test]
+    fn a_new_spare_does_not_replace_a_segment_that_was_recycled_while_it_was_zeroed() {
+        let segment_bytes = 2 * IO_CHUNK_BYTES;
+        let (mut preallocator, shared, fs) = empty_wal(segment_bytes);
         preallocator.step(&shared).unwrap(); // zeroes the first half of a new spare
 
-        let path = segment_path(dir, 1);
+        let path = segment_path(Path::new(DIR), 1);
         let file = fs.open(&path, OpenMode::Create).unwrap();
         let retired = Segment::new(1, path, &file, segment_bytes);
         shared.state.lock().retired.push_back(retired);
