@@ -11,8 +11,7 @@ use super::repair;
 use super::repair_state::RepairFile;
 use super::state::{SharedState, Spare, State};
 use super::types::{PAGE_BYTES, WalOptions};
-use super::writer::{StepOutcome, Writer};
-use crate::debug_invariant;
+use super::writer::Writer;
 use crate::sys::{FileSystem, OpenMode};
 
 /// Recovers the WAL and starts a new segment, because a file that a crash may have affected is
@@ -140,6 +139,6 @@ fn begin_segment(
     match writer.rotate(shared, spare) {
         // The disk is full or a similar limit was reached. The writer thread retries later.
         Err(error) if error.is_resource_exhausted() => Ok(()),
-        outcome => outcome.map(|outcome| debug_invariant!(outcome == StepOutcome::Progress)),
+        result => result,
     }
 }

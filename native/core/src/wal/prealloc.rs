@@ -141,7 +141,7 @@ impl Preallocator {
             (state.retired.pop_front(), state.spares.len(), is_disk_full)
         };
         match retired {
-            Some(segment) => match self.recycle(shared, &segment, spare_count < SPARES_MAX) {
+            Some(segment) => match self.recycle_or_delete(shared, &segment, spare_count < SPARES_MAX) {
                 Err(error) if error.is_resource_exhausted() => {
                     shared.state.lock().retired.push_front(segment);
                     Ok(self.handle_disk_full(shared))
@@ -173,7 +173,7 @@ impl Preallocator {
         let had_work =
             !retired.is_empty() || !large_spares.is_empty() || self.has_incremental_work();
         for segment in &retired {
-            self.recycle(shared, segment, /* needs_spare */ false)?;
+            self.recycle_or_delete(shared, segment, /* needs_spare */ false)?;
         }
         for spare in large_spares {
             remove_if_exists(&*self.fs, &spare.path)?;
@@ -183,17 +183,14 @@ impl Preallocator {
         if shared.state.lock().spares.is_empty() {
             self.prepare_small(shared)?;
         }
-        // The WAL now has no normal spare, so it reports a full disk too. `notify` tells the WAL's
-        // owner of the change.
-        if !std::mem::replace(&mut shared.state.lock().disk_full, true) {
-            (shared.notify)();
-        }
+        // The WAL now has no normal spare, so it reports a full disk too.
+        shared.report_disk_full();
         Ok(had_work)
     }
 
     /// Turns a retired segment into a spare if `needs_spare` is set and the file is suitable.
     /// Otherwise deletes it.
-    fn recycle(
+    fn recycle_or_delete(
         &mut self,
         shared: &SharedState,
         segment: &Arc<Segment>,
@@ -272,19 +269,19 @@ impl Preallocator {
         // `min_segment_bytes` is just enough for the next write. Double it to leave space for later
         // writes.
         let min_bytes = HALVED_BYTES_MIN.max(2 * state.min_segment_bytes());
-        // The cap on the shift prevents an overflow.
-        (preferred_bytes >> self.halvings.min(16))
+        preferred_bytes
+            .unbounded_shr(self.halvings)
             .max(min_bytes)
             .min(preferred_bytes)
     }
 
     /// Prepares a small spare in a single call, for a disk that has no space for a normal one.
-    /// Returns false if no spare was created.
-    pub fn prepare_small(&mut self, shared: &SharedState) -> Result<bool, WalError> {
+    /// Succeeds without a spare if the small one does not fit either.
+    pub fn prepare_small(&mut self, shared: &SharedState) -> Result<(), WalError> {
         let min_bytes = shared.state.lock().min_segment_bytes();
         let bytes = SMALL_SEGMENT_BYTES.max(2 * min_bytes);
         if bytes >= self.options.segment_bytes {
-            return Ok(false);
+            return Ok(());
         }
         let number = self.take_number();
         let mut prepared = self.create_partial(number, bytes);
@@ -298,10 +295,8 @@ impl Preallocator {
         // A small spare does not end the disk-full state, but `add_spare` has cleared the flag.
         shared.state.lock().disk_full = true;
         match result {
-            Err(error) if error.is_resource_exhausted() => {
-                self.remove_temporary(number).map(|()| false)
-            }
-            result => result.map(|()| true),
+            Err(error) if error.is_resource_exhausted() => self.remove_temporary(number),
+            result => result,
         }
     }
 
@@ -339,10 +334,7 @@ impl Preallocator {
             self.shrinker.keep_newest(0);
             return true;
         }
-        let became_full = !std::mem::replace(&mut shared.state.lock().disk_full, true);
-        if became_full {
-            (shared.notify)();
-        }
+        shared.report_disk_full();
         false
     }
 
@@ -399,6 +391,7 @@ impl PartialSpare {
         let mut slices = [IoSlice::new(&zeros)];
         sys::write_all_at(&*self.file, self.zeroed_bytes, &mut slices)
             .map_err(WalError::io("write", &self.path))?;
+        // The file holds no frames and is deleted after an error, so this fsync may fail safely.
         self.file.sync().map_err(WalError::io("sync", &self.path))?;
         self.zeroed_bytes += zeros.len() as u64;
         Ok(self)

@@ -423,6 +423,14 @@ impl SharedState {
         None
     }
 
+    /// Sets `State::disk_full`, and calls `notify` if it was not set before.
+    pub fn report_disk_full(&self) {
+        let was_full = std::mem::replace(&mut self.state.lock().disk_full, true);
+        if !was_full {
+            (self.notify)();
+        }
+    }
+
     /// Records whether writes are failing for lack of disk space, quota, file descriptors or
     /// memory, and calls `notify`.
     pub fn set_last_write_failed(&self, has_failed: bool) {

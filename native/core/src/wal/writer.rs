@@ -284,7 +284,7 @@ impl Writer {
         match next_frame {
             NextFrame::Frame(frame) => self.write_batch(shared, *frame),
             NextFrame::DoesNotFit => match shared.take_spare(self.options.segment_bytes) {
-                Some(spare) => self.rotate(shared, spare),
+                Some(spare) => self.rotate(shared, spare).map(|()| StepOutcome::Progress),
                 None if self.retire_segments(shared)? => Ok(StepOutcome::Progress),
                 None => Ok(StepOutcome::Blocked),
             },
@@ -502,7 +502,7 @@ impl Writer {
     ///          changes nothing, because the new file does not have a segment's name yet and
     ///          recovery ignores it.
     /// Tested:  tests/wal/crash.rs (crashes during recovery); tests/wal/disk_full.rs.
-    pub fn rotate(&mut self, shared: &SharedState, spare: Spare) -> Result<StepOutcome, WalError> {
+    pub fn rotate(&mut self, shared: &SharedState, spare: Spare) -> Result<(), WalError> {
         let number = self.position.segment + 1;
         assert!(
             number <= u64::from(u32::MAX),
@@ -542,7 +542,7 @@ impl Writer {
             // `seal` has truncated the unused end of a recovered segment.
             shared.state.lock().recovered_unused_bytes = 0;
         }
-        Ok(StepOutcome::Progress)
+        Ok(())
     }
 
     /// Writes the header and first checkpoint to `spare`, then durably renames it to segment
