@@ -267,6 +267,9 @@ impl Writer {
                 self.options.frame_bytes_max,
             );
             let is_free_to_rewrite = self.is_free_to_rewrite(&state, &frame);
+            if state.disk_full && is_free_to_rewrite {
+                self.schedule_rewrite_if_log_changed(&state);
+            }
             (frame, checkpoint_reserve, is_free_to_rewrite)
         };
         // Rewrites alternate with queued submissions, but run back to back if nothing else can run.
@@ -304,26 +307,23 @@ impl Writer {
 
     /// Returns true if the writer has nothing more urgent to do than a rewrite. On a full disk,
     /// that is the case when no frame fits and no segment can be retired.
-    ///
-    /// Also schedules rewrites on a full disk, where no rotation happens to schedule them. One
-    /// becomes due whenever entries were compacted or written since the last attempt.
-    fn is_free_to_rewrite(&mut self, state: &State, next_frame: &NextFrame) -> bool {
-        if !state.disk_full {
-            return matches!(next_frame, NextFrame::Idle);
+    fn is_free_to_rewrite(&self, state: &State, next_frame: &NextFrame) -> bool {
+        match next_frame {
+            NextFrame::Frame(_) => false,
+            _ if state.disk_full => !state.can_retire_segment(self.position.segment),
+            NextFrame::Idle => true,
+            NextFrame::DoesNotFit => false,
         }
-        if matches!(next_frame, NextFrame::Frame(_))
-            || state.can_retire_segment(self.position.segment)
-        {
-            return false;
-        }
-        let previous_count = std::mem::replace(
-            &mut self.change_count_at_last_rewrite,
-            state.log_change_count(),
-        );
-        if previous_count != self.change_count_at_last_rewrite {
+    }
+
+    /// Schedules a rewrite if entries were released or written since the last attempt. A full disk
+    /// needs this, because no rotation happens there to schedule rewrites.
+    fn schedule_rewrite_if_log_changed(&mut self, state: &State) {
+        let change_count = state.log_change_count();
+        if change_count != self.change_count_at_last_rewrite {
+            self.change_count_at_last_rewrite = change_count;
             self.rewrite = RewriteState::Due;
         }
-        true
     }
 
     fn vote_reserve_bytes(&self) -> usize {
@@ -448,6 +448,7 @@ impl Writer {
         // The frame's checksum covers the header, the items and the checksum of each record.
         let checksum = commit_checksum(&header, items, checksums);
         let trailer = encode_trailer(checksum);
+        // Besides the records: the header, the items, the trailer and the padding of `write`.
         let mut slices = Vec::with_capacity(records.len() + 4);
         slices.extend([IoSlice::new(&header), IoSlice::new(items)]);
         slices.extend(records.iter().map(|slice| IoSlice::new(slice)));
