@@ -254,7 +254,7 @@ fn sample_repair_states() -> Samples {
                 last_segment: 1,
                 ..IntactRange::default()
             }),
-            quarantined: vec![1, 2],
+            segments_to_set_aside: vec![1, 2],
             groups: vec![group],
         }
         .encode(),

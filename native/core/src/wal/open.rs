@@ -29,7 +29,7 @@ pub fn open(
     fs.create_dir(dir).map_err(WalError::io("create", dir))?;
     let list_files = || fs.list(dir).map_err(WalError::io("list", dir));
     let list_segments = || Ok(segment_numbers(&list_files()?));
-    // The random `salt` makes the names of quarantined files unique.
+    // The random `salt` makes the names of the segments that a repair sets aside unique.
     let (recovered, repair_state) = repair::recover_or_repair(
         &*fs,
         dir,

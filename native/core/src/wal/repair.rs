@@ -3,7 +3,7 @@
 //!
 //! The *intact range* is the chain of valid frames before the corruption. The salvage scan
 //! (`salvage.rs`) reads the bytes after it for terms, votes and indexes. The affected segment files
-//! are *quarantined*: set aside under another name. `repair_state.rs` records these results.
+//! are *set aside*: kept under another name. `repair_state.rs` records these results.
 //!
 //! SAFETY: a replica with a corrupted WAL honors every vote that is still readable, and knows that
 //! it may have lost other votes and entries.
@@ -24,7 +24,7 @@
 //!              idempotent.
 //!          (4) Segments are renamed, not deleted. The segment in which the intact range ends stays
 //!              in use, and `writer.rs` later truncates it, so it is copied instead.
-//! Assumes: no new segment is created before the repair reaches `Stage::Quarantined`. A replica
+//! Assumes: no new segment is created before the repair reaches `Stage::SetAside`. A replica
 //!          does not vote or acknowledge entries while `GroupState::damage` is set.
 //! Tested:  tests/wal/repair.rs flips every bit of a small log and crashes at every operation of a
 //!          repair, and compares the result with the log's history.
@@ -37,7 +37,7 @@ use super::WalError;
 use super::items::{self, Item};
 use super::layout::{FrameHeader, FrameKind, SEGMENT_HEADER_BYTES, SegmentHeader, segment_path};
 use super::recovery::{Recovered, recover};
-use super::repair_state::{GroupRepairState, IntactRange, RepairState, Stage, quarantine_path};
+use super::repair_state::{GroupRepairState, IntactRange, RepairState, Stage, set_aside_path};
 use super::salvage::{Checkpoint, SalvageScan};
 use super::scan::FrameScanner;
 use super::types::{Base, Damage};
@@ -153,7 +153,7 @@ fn plan(
         stage: Stage::Planned,
         id: repair_id,
         intact,
-        quarantined: affected.map(|segment| segment.number).collect(),
+        segments_to_set_aside: affected.map(|segment| segment.number).collect(),
         groups: groups.into_iter().map(group_repair_state).collect(),
     })
 }
@@ -208,19 +208,19 @@ fn intact_range(
     Ok(intact_range)
 }
 
-/// Moves the segments after the intact range to their quarantine paths, and copies the segment in
+/// Moves the segments after the intact range to their `.damaged` names, and copies the segment in
 /// which the range ends. Idempotent.
-fn quarantine(
+fn set_aside_segments(
     fs: &dyn FileSystem,
     dir: &Path,
     repair_state: &mut RepairState,
 ) -> Result<(), WalError> {
-    if repair_state.stage == Stage::Quarantined {
+    if repair_state.stage == Stage::SetAside {
         return Ok(());
     }
-    for &segment in &repair_state.quarantined {
+    for &segment in &repair_state.segments_to_set_aside {
         let from = segment_path(dir, segment);
-        let to = quarantine_path(dir, segment, repair_state.id);
+        let to = set_aside_path(dir, segment, repair_state.id);
         if Some(segment) == repair_state.last_intact_segment() {
             copy_durably(fs, &from, &to)?;
         } else {
@@ -228,7 +228,7 @@ fn quarantine(
         }
     }
     fs.sync_dir(dir).map_err(WalError::io("sync", dir))?;
-    repair_state.stage = Stage::Quarantined;
+    repair_state.stage = Stage::SetAside;
     repair_state.write(fs, dir)
 }
 
@@ -248,7 +248,7 @@ fn copy_durably(fs: &dyn FileSystem, from: &Path, to: &Path) -> Result<(), WalEr
 ///
 /// `known_groups` lists the groups that the caller knows to exist. An empty list disables repair,
 /// so that a corruption is an error. After a repair, these groups are reported as damaged, along
-/// with all groups found in the WAL. `repair_id` makes the names of quarantined files unique.
+/// with all groups found in the WAL. `repair_id` makes the names of `.damaged` files unique.
 pub fn recover_or_repair(
     fs: &dyn FileSystem,
     dir: &Path,
@@ -258,7 +258,7 @@ pub fn recover_or_repair(
 ) -> Result<(Recovered, Option<RepairState>), WalError> {
     let mut repair_state = RepairState::read(fs, dir)?;
     if let Some(repair_state) = &mut repair_state {
-        quarantine(fs, dir, repair_state)?;
+        set_aside_segments(fs, dir, repair_state)?;
     }
     let recover_with =
         |state: Option<&RepairState>| recover(fs, dir, &list_segments()?, state, OpenMode::Write);
@@ -275,7 +275,7 @@ pub fn recover_or_repair(
                 repair_id,
             )?;
             planned.write(fs, dir)?;
-            quarantine(fs, dir, &mut planned)?;
+            set_aside_segments(fs, dir, &mut planned)?;
             recover_with(Some(repair_state.insert(planned)))?
         }
         result => result?,

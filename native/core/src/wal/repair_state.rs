@@ -1,5 +1,5 @@
 //! The repair state of a corrupted WAL, stored in the file `damage`. It records which part of the
-//! WAL is intact, which segments are quarantined, and which votes and entries each group may have
+//! WAL is intact, which segments are set aside, and which votes and entries each group may have
 //! acknowledged.
 //!
 //! The file is made durable before repair changes any segment, and is kept until every group is
@@ -26,10 +26,10 @@ const DESCRIPTION_CHARS_MAX: usize = 1024;
 /// Progress of the repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// The segments to quarantine may still have their original names.
+    /// The segments to set aside may still have their original names.
     Planned = 1,
-    /// Quarantine is complete. Any segment after the intact range was created since then.
-    Quarantined = 2,
+    /// The segments are set aside. Any segment after the intact range was created since then.
+    SetAside = 2,
 }
 
 /// The prefix of the WAL that precedes the first corruption.
@@ -65,13 +65,13 @@ pub struct GroupRepairState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RepairState {
     pub stage: Stage,
-    /// Identifies this repair in the names of quarantined files.
+    /// Identifies this repair in the names of the segments that it sets aside.
     pub id: u64,
     /// `None` if no segment is intact.
     pub intact: Option<IntactRange>,
-    /// Numbers of the segments to quarantine. The last segment of the intact range is copied,
+    /// Numbers of the segments to set aside. The last segment of the intact range is copied,
     /// because its intact part stays in use. All later segments are renamed.
-    pub quarantined: Vec<u64>,
+    pub segments_to_set_aside: Vec<u64>,
     pub groups: Vec<GroupRepairState>,
 }
 
@@ -79,9 +79,9 @@ pub fn repair_state_path(dir: &Path) -> PathBuf {
     dir.join("damage")
 }
 
-/// Returns the path of a quarantined segment. The file is kept for manual inspection; eraft never
-/// reads it again.
-pub fn quarantine_path(dir: &Path, segment: u64, id: u64) -> PathBuf {
+/// Returns the path of a segment that was set aside. The file is kept for manual inspection; eraft
+/// never reads it again.
+pub fn set_aside_path(dir: &Path, segment: u64, id: u64) -> PathBuf {
     dir.join(format!("{segment:016x}-{id:016x}.damaged"))
 }
 
@@ -139,8 +139,8 @@ impl RepairState {
         put_u64(&mut bytes, 48, intact.next_sequence);
         put_u32(&mut bytes, 56, intact.last_checksum);
         put_u32(&mut bytes, 60, self.groups.len() as u32);
-        put_u32(&mut bytes, 64, self.quarantined.len() as u32);
-        for segment in &self.quarantined {
+        put_u32(&mut bytes, 64, self.segments_to_set_aside.len() as u32);
+        for segment in &self.segments_to_set_aside {
             bytes.extend_from_slice(&segment.to_le_bytes());
         }
         for group in &self.groups {
@@ -157,11 +157,11 @@ impl RepairState {
         }
         let stage = match u32_at(bytes, 12) {
             1 => Stage::Planned,
-            2 => Stage::Quarantined,
+            2 => Stage::SetAside,
             _ => return None,
         };
         let segment_count = u32_at(bytes, 64) as usize;
-        let (quarantined, mut rest) = bytes[HEADER_BYTES..].split_at_checked(segment_count * 8)?;
+        let (numbers, mut rest) = bytes[HEADER_BYTES..].split_at_checked(segment_count * 8)?;
         let mut groups = Vec::new();
         for _ in 0..u32_at(bytes, 60) {
             let (group, length) = GroupRepairState::decode(rest)?;
@@ -178,7 +178,7 @@ impl RepairState {
                 next_sequence: u64_at(bytes, 48),
                 last_checksum: u32_at(bytes, 56),
             }),
-            quarantined: quarantined
+            segments_to_set_aside: numbers
                 .chunks_exact(8)
                 .map(|number| u64_at(number, 0))
                 .collect(),
