@@ -5,7 +5,7 @@
 //! trailer, shows that it was written completely, and is unrelated to Raft's commit index. The
 //! *salt* is a random value that tells current frames from stale ones in a recycled file.
 //!
-//! All integers are little-endian. Every structure starts and ends at a multiple of 8 bytes.
+//! All integers are little-endian.
 
 use std::path::{Path, PathBuf};
 
@@ -16,6 +16,8 @@ use crate::record;
 /// any format change, so that another version of eraft rejects the newest segment. Otherwise it
 /// could mistake unknown data for an incomplete last write, and discard it.
 pub const FORMAT_VERSION: u32 = 5;
+/// Every structure starts and ends at a multiple of this size.
+pub(super) const ALIGN_BYTES: usize = 8;
 pub const SEGMENT_HEADER_BYTES: usize = 64;
 pub const FRAME_HEADER_BYTES: usize = 80;
 pub const FRAME_TRAILER_BYTES: usize = 8;
@@ -30,7 +32,7 @@ const FRAME_MAGIC: u32 = u32::from_le_bytes(*b"eFRM");
 pub(super) const END_MAGIC: u32 = u32::from_le_bytes(*b"eEND");
 
 const _: () =
-    assert!(SEGMENT_HEADER_BYTES.is_multiple_of(8) && FRAME_OVERHEAD_BYTES.is_multiple_of(8));
+    assert!(SEGMENT_HEADER_BYTES.is_multiple_of(ALIGN_BYTES) && FRAME_OVERHEAD_BYTES.is_multiple_of(ALIGN_BYTES));
 
 /// The first bytes of a segment file.
 ///
@@ -202,7 +204,7 @@ impl FrameHeader {
             },
         };
         let is_valid = header.items_bytes <= header.body_bytes
-            && header.body_bytes.is_multiple_of(8)
+            && header.body_bytes.is_multiple_of(ALIGN_BYTES as u32)
             && header.sequence.max(header.synced_sequence) <= COUNTER_MAX;
         (is_valid && u32::from(bytes[73]) == FORMAT_VERSION).then_some(header)
     }
@@ -247,10 +249,7 @@ pub struct VerifiedFrame<'a> {
 /// Verifies the commit checksum and every record of the frame at the start of `bytes`. `header` is
 /// its decoded header.
 pub fn verify_frame<'a>(bytes: &'a [u8], header: &FrameHeader) -> Option<VerifiedFrame<'a>> {
-    let bytes = bytes.get(..header.frame_bytes())?;
-    let (covered, trailer) = bytes.split_at(bytes.len() - FRAME_TRAILER_BYTES);
-    let (header_bytes, body) = covered.split_at(FRAME_HEADER_BYTES);
-    let (items, records) = body.split_at(header.items_bytes as usize);
+    let [header_bytes, items, records, trailer] = split_frame(bytes, header)?;
     let mut is_valid = true;
     let checksums = record::records(records).map_while(|record| {
         is_valid = record.is_ok();
@@ -263,6 +262,26 @@ pub fn verify_frame<'a>(bytes: &'a [u8], header: &FrameHeader) -> Option<Verifie
         items,
         records,
     })
+}
+
+/// Returns the items of a corrupted frame if the commit checksum proves that they are intact. The
+/// payloads of the frame's records may be damaged.
+pub(super) fn verified_items<'a>(bytes: &'a [u8], header: &FrameHeader) -> Option<&'a [u8]> {
+    let [header_bytes, items, records, trailer] = split_frame(bytes, header)?;
+    let checksums = record::records_without_checksum_check(records)
+        .map(|record| Some(record.ok()?.checksum()))
+        .collect::<Option<Vec<u32>>>()?;
+    let checksum = commit_checksum(header_bytes, items, checksums.into_iter());
+    (u32_at(trailer, 0) == checksum).then_some(items)
+}
+
+/// Returns the header, items, records and trailer of the frame at the start of `bytes`.
+fn split_frame<'a>(bytes: &'a [u8], header: &FrameHeader) -> Option<[&'a [u8]; 4]> {
+    let bytes = bytes.get(..header.frame_bytes())?;
+    let (covered, trailer) = bytes.split_at(bytes.len() - FRAME_TRAILER_BYTES);
+    let (header_bytes, body) = covered.split_at(FRAME_HEADER_BYTES);
+    let (items, records) = body.split_at(header.items_bytes as usize);
+    Some([header_bytes, items, records, trailer])
 }
 
 /// `<number>.log`: a segment.

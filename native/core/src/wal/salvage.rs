@@ -22,8 +22,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::items::{CheckpointedGroup, Item, Rebase, items};
 use super::layout::{
-    END_MAGIC, FRAME_HEADER_BYTES, FRAME_TRAILER_BYTES, FrameHeader, FrameKind, SegmentHeader,
-    commit_checksum, verify_frame,
+    ALIGN_BYTES, END_MAGIC, FRAME_HEADER_BYTES, FRAME_OVERHEAD_BYTES, FrameHeader, FrameKind, SegmentHeader,
+    verified_items, verify_frame,
 };
 use super::types::{HardState, Vote};
 use crate::bytes::u32_at;
@@ -124,9 +124,8 @@ impl SalvageScan {
         // True while the position may be in the body of a corrupted frame. Records elsewhere may be
         // left over from before the file was recycled, and are ignored.
         let mut in_frame_body = true;
-        // Frames and records are aligned to 8 bytes, so unreadable bytes are skipped 8 at a time.
         let mut position = offset;
-        while position + 8 <= bytes.len() {
+        while position + ALIGN_BYTES <= bytes.len() {
             let rest = &bytes[position..];
             position += match FrameHeader::decode(rest) {
                 Some(header) if header.segment == number && self.salts.contains(&header.salt) => {
@@ -135,15 +134,15 @@ impl SalvageScan {
                 }
                 Some(_) => {
                     in_frame_body = false;
-                    8
+                    ALIGN_BYTES
                 }
                 // This is a frame's trailer: a checksum, followed by `END_MAGIC`.
                 None if u32_at(rest, 4) == END_MAGIC => {
                     in_frame_body = false;
-                    8
+                    ALIGN_BYTES
                 }
-                None if in_frame_body => self.scan_record(rest).unwrap_or(8),
-                None => 8,
+                None if in_frame_body => self.scan_record(rest).unwrap_or(ALIGN_BYTES),
+                None => ALIGN_BYTES,
             };
         }
     }
@@ -177,7 +176,7 @@ impl SalvageScan {
         self.advance_to(header.sequence);
         self.ends_with_seal = header.kind == FrameKind::Seal;
         if self.ends_with_seal {
-            return FRAME_HEADER_BYTES + FRAME_TRAILER_BYTES;
+            return FRAME_OVERHEAD_BYTES;
         }
         self.sequence = self.sequence.max(header.sequence + 1);
         if let Some(range) = header.index_range {
@@ -193,6 +192,7 @@ impl SalvageScan {
                 record::records_without_checksum_check(verified.records).map_while(Result::ok)
             {
                 self.observe_record(&view.header());
+                self.exact_indexes.groups.insert(view.header().group);
             }
             return header.frame_bytes();
         }
@@ -268,7 +268,6 @@ impl SalvageScan {
             header.time,
             header.next_revision(),
         );
-        self.exact_indexes.groups.insert(header.group);
     }
 
     /// Scans a possible record in the body of a corrupted frame. Returns its length, or `None` if
@@ -281,27 +280,8 @@ impl SalvageScan {
             return Some(unverified.bytes().len());
         };
         // A record from a corrupted frame raises the last index, but later records of that frame
-        // may be lost. So undo the exactness that `observe_record` grants.
-        let was_exact = self.exact_indexes.contains(view.header().group);
+        // may be lost, so the index does not become exact.
         self.observe_record(&view.header());
-        if !was_exact {
-            self.exact_indexes.groups.remove(&view.header().group);
-        }
         Some(view.bytes().len())
     }
-}
-
-/// Returns the items of a corrupted frame if the frame's checksum proves that they are intact.
-fn verified_items<'a>(bytes: &'a [u8], header: &FrameHeader) -> Option<&'a [u8]> {
-    let bytes = bytes.get(..header.frame_bytes())?;
-    let (covered, trailer) = bytes.split_at(bytes.len() - FRAME_TRAILER_BYTES);
-    let (header_bytes, body) = covered.split_at(FRAME_HEADER_BYTES);
-    let (item_bytes, records) = body.split_at(header.items_bytes as usize);
-    let mut well_formed = true;
-    let checksums = record::records_without_checksum_check(records).map_while(|parsed| {
-        well_formed = parsed.is_ok();
-        Some(parsed.ok()?.checksum())
-    });
-    let checksum = commit_checksum(header_bytes, item_bytes, checksums);
-    (well_formed && u32_at(trailer, 0) == checksum).then_some(item_bytes)
 }

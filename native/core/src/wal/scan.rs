@@ -3,7 +3,7 @@
 //! format.
 
 use super::layout::{
-    FRAME_HEADER_BYTES, FrameHeader, FrameKind, SEGMENT_HEADER_BYTES, SegmentHeader, verify_frame,
+    ALIGN_BYTES, FRAME_HEADER_BYTES, FrameHeader, FrameKind, SEGMENT_HEADER_BYTES, SegmentHeader, verify_frame,
 };
 
 /// A frame with valid checksums that continues the chain of frames.
@@ -86,8 +86,7 @@ impl<'a> FrameScanner<'a> {
             self.belongs_to_segment(header) && header.synced_sequence >= self.sequence
         };
         let rest = self.bytes.get(self.offset..).unwrap_or_default();
-        // Frames start at multiples of 8 bytes.
-        let positions = (0..rest.len()).step_by(8);
+        let positions = (0..rest.len()).step_by(ALIGN_BYTES);
         positions
             .filter_map(|position| FrameHeader::decode(&rest[position..]))
             .find(proves_durable)
