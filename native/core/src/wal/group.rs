@@ -15,6 +15,9 @@ use super::queue::QueuedRecord;
 use super::types::{Base, Chunk, Damage, DurableGroup, GroupState, GroupStatus, HardState};
 use crate::record::Header;
 
+/// The capacity that an empty tail keeps for normal traffic. The memory of a larger burst is freed.
+const EMPTY_TAIL_CAPACITY: usize = 1024;
+
 /// The position of a record on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Location {
@@ -372,9 +375,8 @@ impl GroupLog {
         {
             self.tail.pop_front();
         }
-        // Give back the memory of a burst, but keep enough slots for normal traffic.
-        if self.tail.is_empty() && self.tail.capacity() > 1024 {
-            self.tail.shrink_to(1024);
+        if self.tail.is_empty() {
+            self.tail.shrink_to(EMPTY_TAIL_CAPACITY);
         }
     }
 
@@ -464,51 +466,5 @@ impl GroupLog {
             conf_records: self.conf_records.clone(),
             damage: self.damage.clone(),
         }
-    }
-}
-
-/// The records of one submission, cached in memory. `last_serial` is the serial number of its last
-/// record, and `groups` lists the groups that have records in it.
-pub struct CachedBatch {
-    pub wal_seq: u64,
-    pub bytes: Arc<Vec<u8>>,
-    pub last_serial: u64,
-    pub groups: Vec<u32>,
-}
-
-impl CachedBatch {
-    /// Returns the approximate memory of the batch. For a single small write, the bookkeeping is
-    /// larger than the record.
-    fn memory_bytes(&self) -> usize {
-        /// This struct, its `Arc`, its list of groups, and the allocator's headers.
-        const OVERHEAD_BYTES: usize = 144;
-        self.bytes.capacity() + OVERHEAD_BYTES
-    }
-}
-
-/// The buffers that the groups' cached records point into, oldest first, and their total memory.
-#[derive(Default)]
-pub struct BatchCache {
-    batches: VecDeque<CachedBatch>,
-    bytes: usize,
-}
-
-impl BatchCache {
-    pub fn push(&mut self, batch: CachedBatch) {
-        self.bytes += batch.memory_bytes();
-        self.batches.push_back(batch);
-    }
-
-    /// Removes the oldest batch if it is durable and the cache is larger than `bytes_max`.
-    pub fn pop_excess(&mut self, bytes_max: usize, durable_seq: u64) -> Option<CachedBatch> {
-        if self.bytes <= bytes_max || self.batches.front()?.wal_seq > durable_seq {
-            return None;
-        }
-        self.bytes -= self.batches[0].memory_bytes();
-        self.batches.pop_front()
-    }
-
-    pub fn bytes(&self) -> usize {
-        self.bytes
     }
 }

@@ -17,11 +17,12 @@
 //! submit, rebase, remove_group ─► queue ─► writer ─► frame_builder ─► output ─► disk
 //!                                           ├─ prealloc             preallocated files
 //!                                           └─ rewrite              copies old records forward
-//! read ◄─ group                      record locations, and a cache of recent records
+//! read ◄─ group, batch_cache         record locations, and a cache of recent records
 //! ```
 //! `docs/internals/log-format.md` specifies the format, the possible crash states and how recovery
 //! handles each. Start reading at `writer.rs`.
 
+mod batch_cache;
 mod busy_poll;
 mod error;
 mod frame_builder;

@@ -15,7 +15,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::{Condvar, Mutex};
 
 use super::WalError;
-use super::group::{BatchCache, CachedBatch, GroupLog};
+use super::batch_cache::{BatchCache, CachedBatch};
+use super::group::GroupLog;
 use super::items::{self, Item};
 use super::layout::{FRAME_OVERHEAD_BYTES, SEGMENT_HEADER_BYTES};
 use super::queue::SubmissionQueue;

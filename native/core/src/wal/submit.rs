@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::WalError;
-use super::group::CachedBatch;
+use super::batch_cache::CachedBatch;
 use super::items;
 use super::queue::{QueuedConf, QueuedRecord, Submission};
 use super::state::State;
