@@ -19,7 +19,7 @@
 
 use std::num::NonZeroU64;
 
-use super::layout::COUNTER_MAX;
+use super::layout::{ALIGN_BYTES, COUNTER_MAX};
 use super::types::{Base, HardState};
 use crate::bytes::{put_u32, put_u64, u32_at, u64_at};
 
@@ -30,6 +30,8 @@ const OLDEST_SEGMENT: u8 = 4;
 const BASE: u8 = 5;
 const REMOVE_GROUP: u8 = 6;
 
+const ITEM_BYTES_MIN: usize = 16;
+const CONF_HEADER_BYTES: usize = 24;
 pub const HARD_STATE_BYTES: usize = 32;
 pub const GROUP_BYTES: usize = 80;
 pub const OLDEST_SEGMENT_BYTES: usize = 16;
@@ -38,7 +40,7 @@ pub const REMOVE_GROUP_BYTES: usize = 16;
 
 /// Returns the encoded size of a configuration item with a payload of `length` bytes.
 pub const fn conf_bytes(length: usize) -> usize {
-    (24 + length).next_multiple_of(8)
+    (CONF_HEADER_BYTES + length).next_multiple_of(ALIGN_BYTES)
 }
 
 /// The state of one group in a checkpoint.
@@ -118,7 +120,7 @@ impl Item<'_> {
             Item::Conf { index, conf, .. } => {
                 put_u64(bytes, 8, *index);
                 put_u32(bytes, 16, conf.len() as u32);
-                bytes[24..24 + conf.len()].copy_from_slice(conf);
+                bytes[CONF_HEADER_BYTES..][..conf.len()].copy_from_slice(conf);
             }
             Item::Group { item, .. } => {
                 put_hard_state(bytes, &item.hard_state);
@@ -140,8 +142,7 @@ impl Item<'_> {
 
     /// Decodes the item at the start of `bytes`.
     fn decode(bytes: &[u8]) -> Option<Item<'_>> {
-        // The smallest item has 16 bytes.
-        let group = u32_at(bytes.get(..16)?, 4);
+        let group = u32_at(bytes.get(..ITEM_BYTES_MIN)?, 4);
         Some(match bytes[0] {
             HARD_STATE => Item::HardState {
                 group,
@@ -150,7 +151,7 @@ impl Item<'_> {
             CONF => Item::Conf {
                 group,
                 index: u64_at(bytes, 8),
-                conf: bytes.get(24..)?.get(..u32_at(bytes, 16) as usize)?,
+                conf: bytes.get(CONF_HEADER_BYTES..)?.get(..u32_at(bytes, 16) as usize)?,
             },
             GROUP => {
                 let bytes = bytes.get(..GROUP_BYTES)?;

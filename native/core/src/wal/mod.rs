@@ -235,7 +235,7 @@ impl Wal {
     /// Makes a group's log start after `base`.
     ///
     /// If the log contains that entry, the later entries are kept; otherwise all entries are
-    /// dropped. The term and vote are unchanged. The commit index is raised to at least its index,
+    /// dropped. The term and vote are unchanged. The commit index is raised to at least the base,
     /// and so is any lower commit index that is submitted later. `conf` is the snapshot's
     /// configuration with its index, and is stored unless the kept entries have a newer one.
     ///

@@ -90,7 +90,7 @@ impl SubmissionQueue {
     }
 
     /// Records that the terms and votes up to `wal_seq` are durable. A group stays in `votes` if it
-    /// has submitted a newer one since.
+    /// has submitted a newer term or vote since.
     pub fn on_votes_durable(&mut self, wal_seq: u64, has_newer_vote: impl Fn(&u32) -> bool) {
         self.votes.retain(has_newer_vote);
         self.durable_votes_seq = wal_seq;

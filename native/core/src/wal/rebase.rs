@@ -7,9 +7,9 @@
 //!          state is unchanged, except that the commit index is raised to the base.
 //! Why:     whether to keep the entries is decided here, where the whole log is known, and the
 //!          decision is stored in the item. Recovery could not always decide, because the segment
-//!          (WAL file) with the base entry may have been deleted. Items precede records in a frame,
+//!          with the base entry may have been deleted. Items precede records in a frame,
 //!          and a base never shares a frame with earlier records (`frame_builder::build`), so
-//!          recovery applies bases and records (log entries) in submission order. Until the base is
+//!          recovery applies bases and records in submission order. Until the base is
 //!          durable, checkpoints describe the old log, and no segment with entries of the group is
 //!          deleted (`State::oldest_needed`).
 //! Assumes: the caller makes the snapshot's state durable before it submits the base.

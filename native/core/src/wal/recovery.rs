@@ -5,10 +5,11 @@
 //! first is durable.
 //!
 //! The newest segment is corrupted if:
-//! - its header or first checkpoint is invalid, or it is shorter than its header states, because
-//!   all three were durable before the file was renamed;
+//! - its header or first checkpoint is invalid, or its length is not what its header states,
+//!   because all three were durable before the file was renamed;
 //! - a seal follows its last valid frame, because the next segment was durable and is missing;
-//! - a frame header follows an invalid frame, because it was durable before the later write.
+//! - a frame header follows an invalid frame, because the invalid frame was durable before the
+//!   later frame was written.
 //!
 //! Otherwise its first invalid frame is the end of the WAL, and the rest is a torn tail or recycled
 //! bytes.

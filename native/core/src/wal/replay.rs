@@ -107,8 +107,7 @@ impl Replayer {
         }
         self.has_checkpoint = true;
         let mut record_offset = frame.records_offset as u32;
-        // The frame was already verified, so `records_without_checksum_check` skips the records'
-        // checksums.
+        // The frame was already verified, including the checksums of its records.
         for view in record::records_without_checksum_check(frame.records) {
             let view = view.map_err(|_| MALFORMED)?;
             let header = view.header();
@@ -227,10 +226,10 @@ impl Replayer {
         let position = conf_records.partition_point(|(index, _)| *index < header.index);
         let saved_conf = group.persisted.conf.as_ref();
         let is_conf_superseded = saved_conf.is_some_and(|(index, _)| *index >= header.index);
-        let existing = conf_records
+        let is_tracked = conf_records
             .get(position)
             .is_some_and(|(index, _)| *index == header.index);
-        if header.kind == record::KIND_CONF && !is_conf_superseded && !existing {
+        if header.kind == record::KIND_CONF && !is_conf_superseded && !is_tracked {
             conf_records.insert(position, (header.index, payload.to_vec()));
         }
         true

@@ -187,7 +187,7 @@ pub fn publish(state: &mut State, batch: RewriteBatch, target_segment: u64, mut 
         target.contents.add(group, index, length);
     }
     let source = state.segments.get_mut(&batch.source_segment);
-    let source = source.expect("a segment with live records must not be released");
+    let source = source.expect("a segment with live records must not be retired");
     // Lower each finished group's last index in the source segment to its released index, so that
     // the group no longer keeps the segment from being deleted.
     source.contents.last_indexes.extend(batch.finished_groups);

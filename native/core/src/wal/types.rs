@@ -28,7 +28,7 @@ pub struct WalOptions {
     /// Size of the tail, which serves replication and apply. Records that are not durable yet are
     /// kept even above this limit.
     pub tail_bytes: usize,
-    /// Once a frame has this size, no further record is added to it. This bounds the time that a
+    /// Only a frame's first record may take its body beyond this size. This bounds the time that a
     /// vote waits for the write in progress.
     pub frame_bytes_max: usize,
     /// If true, background threads write frames and prepare segments. If false, the caller must
@@ -240,7 +240,7 @@ pub struct WalStatus {
     /// Total size on disk, including preallocated files.
     pub bytes: u64,
     pub segments: usize,
-    /// Record bytes in memory, including queued ones.
+    /// The memory of the tail, including queued records and bookkeeping.
     pub tail_bytes: usize,
     /// Total time that the writer thread has spent busy-polling.
     pub polled_micros: u64,
@@ -252,6 +252,7 @@ pub struct WalStatus {
     pub sync_buckets: [u64; SYNC_BUCKET_MICROS.len() + 1],
 }
 
+/// The range of a group's readable entries, including those that are not durable yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupStatus {
     /// The first readable entry, or `last_index + 1` if there is none.
