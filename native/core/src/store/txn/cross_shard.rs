@@ -24,9 +24,8 @@ use crate::store::expiry::clock::ExpiryClock;
 /// value.
 const WRITE_SET_COMPACT_BYTES: usize = 8 * 1024 * 1024;
 
-/// The most bytes that a coordinator imports for one attempt at a transaction
-/// (ts/kv/txn/protocol.ts). A command that needs more fails with `OverLimit`, because a retry
-/// could not succeed.
+/// The most bytes that a coordinator imports for one attempt at a transaction. It must equal the
+/// constant of this name in ts/kv/txn/protocol.ts, which enforces the limit.
 const READ_SET_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// Tells which keys a command may use, and routes its writes to their owners.
@@ -195,8 +194,8 @@ fn encode_writes_since(overlay: &Overlay, first_write: usize) -> Vec<u8> {
     bytes
 }
 
-/// Sorts `writes` by key, and keeps the last write of each. If that write changed only the TTL
-/// (`Touched`), it keeps the earlier write's variant, so that a put is still reported as a put.
+/// Sorts `writes` by key, and merges the writes of each key. The key ends with the same value, and
+/// its watchers still learn that it was written.
 fn drop_superseded_writes(writes: &mut Vec<TxnItem<'_>>) {
     writes.sort_by_key(|item| item.key);
     let mut key_with_kept_put = None;
@@ -205,10 +204,11 @@ fn drop_superseded_writes(writes: &mut Vec<TxnItem<'_>>) {
             return false;
         }
         match (later.content, &mut kept.content) {
+            // A put stays a put if only its TTL changes afterwards.
             (Content::Touched(stored), Content::Present(old) | Content::Touched(old)) => {
                 *old = stored
             }
-            // A silent change must not hide an earlier one, for which a client may be blocked.
+            // A put without a Redis event keeps the earlier put's, which may wake a blocked client.
             (Content::Present(stored), Content::Present(old))
                 if later.cause == Event::Silent as u8 =>
             {

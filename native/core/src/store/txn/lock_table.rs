@@ -58,30 +58,34 @@ pub(super) enum LockState {
 }
 
 impl LockState {
+    const PREPARED: u8 = 0;
+    const IMPORTED: u8 = 1;
+    const DECIDED: u8 = 2;
+
     fn encode(self) -> Vec<u8> {
         match self {
-            LockState::Prepared { next_chunk } => [&[0][..], &next_chunk.to_le_bytes()].concat(),
+            LockState::Prepared { next_chunk } => [&[Self::PREPARED][..], &next_chunk.to_le_bytes()].concat(),
             LockState::Imported {
                 term,
                 participant_time,
             } => [
-                &[1][..],
+                &[Self::IMPORTED][..],
                 &term.to_le_bytes(),
                 &participant_time.to_le_bytes(),
             ]
             .concat(),
-            LockState::Decided => vec![2],
+            LockState::Decided => vec![Self::DECIDED],
         }
     }
 
     /// Returns the state at the start of `bytes`, and the bytes after it.
     fn split_from(bytes: &[u8]) -> Option<(LockState, &[u8])> {
         match bytes.split_first()? {
-            (0, rest) => {
+            (&Self::PREPARED, rest) => {
                 let (next_chunk, rest) = split_u32(rest)?;
                 Some((LockState::Prepared { next_chunk }, rest))
             }
-            (1, rest) => {
+            (&Self::IMPORTED, rest) => {
                 let (term, rest) = split_u64(rest)?;
                 let (participant_time, rest) = split_u64(rest)?;
                 Some((
@@ -92,7 +96,7 @@ impl LockState {
                     rest,
                 ))
             }
-            (2, rest) => Some((LockState::Decided, rest)),
+            (&Self::DECIDED, rest) => Some((LockState::Decided, rest)),
             _ => None,
         }
     }
@@ -106,7 +110,7 @@ pub(in crate::store) struct TxnLock {
     chunks: Vec<Arc<Vec<u8>>>,
     /// The chunk and offset of each key's latest item, in key order. Never empty.
     latest_items: Vec<(usize, usize)>,
-    /// The same for pages, by their key's index in `latest_items` and their number.
+    /// The chunk and offset of each page, by its key's index in `latest_items` and its number.
     latest_pages: BTreeMap<(usize, u64), (usize, usize)>,
     /// The index in `chunks` at which the write set begins.
     first_write_chunk: usize,
@@ -134,7 +138,7 @@ impl TxnLock {
     }
 
     /// Creates a lock that holds only keys and gaps, without their values and counts.
-    pub(super) fn from_items<'k>(
+    pub(super) fn with_keys_of<'k>(
         state: LockState,
         items: impl Iterator<Item = TxnItem<'k>>,
     ) -> Option<TxnLock> {
@@ -192,7 +196,7 @@ impl TxnLock {
                 }
                 None => key_range.contains(item.key).then_some(item),
             });
-        TxnLock::from_items(self.state, items).filter(|_| !key_range.system)
+        TxnLock::with_keys_of(self.state, items).filter(|_| !key_range.system)
     }
 
     pub(super) fn info(&self, lock_id: LockId) -> TxnLockInfo {
@@ -208,8 +212,8 @@ impl TxnLock {
         &self.chunks[self.first_write_chunk..]
     }
 
-    /// Adds a write, or a page of the read set. Such a page is ignored after the first write,
-    /// because it could be outdated.
+    /// Adds a write, or a page of the read set. A page of the read set is ignored after the first
+    /// write, because it could be outdated.
     pub(super) fn push_item(&mut self, item: TxnItem<'_>) {
         let is_read = item.is_read_page();
         let chunks = match is_read {
@@ -258,7 +262,7 @@ impl TxnLock {
     pub(super) fn to_decided(&self) -> TxnLock {
         // `take` drops the duplicate bound of a lock with a single key.
         let key_bounds = self.outer_items().into_iter().take(self.latest_items.len());
-        let mut decided = TxnLock::from_items(LockState::Decided, key_bounds)
+        let mut decided = TxnLock::with_keys_of(LockState::Decided, key_bounds)
             .expect("a lock has at least one key");
         decided.chunks.extend_from_slice(self.write_set());
         decided
@@ -360,7 +364,8 @@ impl TxnLocks {
         term: u64,
         mut visit: impl FnMut(TxnItem<'_>, u64),
     ) -> bool {
-        // The lowest key that is not covered yet. It is empty after the last possible key.
+        // The lowest key that is not covered yet. It is empty after the last possible key, so an
+        // empty `first` becomes `[0]`, the lowest valid key.
         let mut next = first.max(&[0]).to_vec();
         while !next.is_empty() && is_before_end(&next, end) {
             if local.contains_client_key(&next) {
@@ -398,8 +403,14 @@ impl TxnLocks {
                 })
                 .collect()
         };
-        let (mut parent, mut child) = (self.clone(), TxnLocks::default());
-        (parent.prepared, child.prepared) = (locks_for(parent_range), locks_for(child_range));
+        let parent = TxnLocks {
+            prepared: locks_for(parent_range),
+            imported: self.imported.clone(),
+        };
+        let child = TxnLocks {
+            prepared: locks_for(child_range),
+            imported: LockMap::new(),
+        };
         (parent, child)
     }
 

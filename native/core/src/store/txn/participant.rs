@@ -27,7 +27,7 @@ struct ReadSetBuilder {
     items: Vec<u8>,
     /// The number of keys and gaps.
     count: usize,
-    /// Set if the last key has more pages.
+    /// If the last key has more pages, the state from which `PageReader::resume` reads them.
     remaining_walks: Option<Vec<u8>>,
 }
 
@@ -38,6 +38,7 @@ impl ReadSetBuilder {
             participant_time: data.clock.ttl_time(),
             items: &self.items,
         };
+        // The payload of the fetch command that reads the remaining pages, if there are any.
         let fetch = self
             .remaining_walks
             .map(|walks| [&lock_id.0[..], &walks].concat())
@@ -68,18 +69,19 @@ pub(in crate::store) fn prepare(
     if txn_locks.prepared.len() >= TXN_LOCKS_MAX {
         return Err(Rejection::TooManyLocks.into());
     }
-    // The coordinator keeps the values, so this lock needs only the keys. It has none if the first
-    // key was not reached.
+    // The coordinator keeps the values, so this lock needs only the keys. The read set is empty if
+    // `read_requested` stopped at the first key.
     let state = LockState::Prepared { next_chunk: 0 };
     let lock =
-        TxnLock::from_items(state, decode_items(&read_set.items)).ok_or(Rejection::RetryLater)?;
+        TxnLock::with_keys_of(state, decode_items(&read_set.items)).ok_or(Rejection::RetryLater)?;
     Arc::make_mut(txn_locks)
         .prepared
         .insert(lock_id, Arc::new(lock));
     Ok(read_set.finish(lock_id, data))
 }
 
-/// Returns more pages of `key`. Its lock must still exist, so that they match the header.
+/// Returns more pages of the collection at `key`, continuing at `walks`. The key must still be
+/// locked, so that the pages match the collection's header in the read set.
 pub(in crate::store) fn fetch(
     data: &mut StagedData<'_>,
     txn_locks: &TxnLocks,
@@ -163,7 +165,8 @@ fn read_requested(
     Ok(read_set)
 }
 
-/// Returns what a read set says about a key's value. Its expiry is in TTL time, even for a lock.
+/// Returns what a read set says about a key's value. The expiry is always in TTL time, even for the
+/// key of a distributed lock (`apply/locks.rs`), which expires by log time.
 fn content_of<'v>(
     data: &'v StagedData<'_>,
     key: &[u8],
@@ -204,8 +207,8 @@ pub(in crate::store) fn resolve(
         // A duplicate: this chunk was already applied.
         _ => return Ok(Outcome::Resolved { shard_end }),
     };
-    // To avoid this, the sender announces the chunk's highest revision in the command, and the
-    // leader advances the group's revision past it.
+    // Later writes must get higher revisions than the chunk's. So the sender announces the chunk's
+    // highest revision in the command, and the leader advances the group's revision past it.
     if chunk
         .highest_revision()
         .is_some_and(|highest| highest >= revision)

@@ -14,7 +14,7 @@
 //! zero.
 //!
 //! ```text
-//! tag                         operands                data
+//! variant                     operands                data
 //! 0 unread, 1 absent, 8 exists
 //! 2 present, 3 touched        revision, expiry time   the value
 //! 4 gap, 5 partly counted gap number of live keys     the exclusive end
@@ -33,11 +33,37 @@ use crate::store::shard::key_range::{is_before_end, key_after, key_before};
 use crate::store::watch::change_log::cause;
 
 const ITEM_HEADER_BYTES: usize = 24;
-/// A bit of an item's tag. The expiry is always in TTL time: a prepare converts that of a lock.
+// The fields of an item's tag.
+const VARIANT_MASK: u8 = 0xf;
+const TYPE_SHIFT: u8 = 4;
 const HAS_EXPIRY: u8 = 1 << 7;
 /// The limit for the items of one payload. The largest possible item just fits.
 pub(in crate::store) const ITEMS_BYTES_MAX: usize =
     ITEM_HEADER_BYTES + KEY_BYTES_MAX + PAGE_BYTES_MAX;
+
+/// The stored numbers of the variants of `Content`.
+mod variant {
+    pub const UNREAD: u8 = 0;
+    pub const ABSENT: u8 = 1;
+    pub const PRESENT: u8 = 2;
+    pub const TOUCHED: u8 = 3;
+    pub const GAP: u8 = 4;
+    pub const PARTLY_COUNTED_GAP: u8 = 5;
+    pub const READ_PAGE: u8 = 6;
+    pub const WRITTEN_PAGE: u8 = 7;
+    pub const EXISTS: u8 = 8;
+    pub const DELETED: u8 = 9;
+    pub const ABSENT_SINCE: u8 = 10;
+}
+
+/// The bits of a lock request's first byte, as `ts/proto/txn.ts` writes them.
+mod wants {
+    pub const NOTHING: u8 = 0;
+    pub const VALUE: u8 = 1;
+    pub const EXISTENCE: u8 = 2;
+    pub const COUNT: u8 = 4;
+    pub const PAGES: u8 = 8;
+}
 
 /// The unique id of a transaction lock. A retried prepare creates a lock with a new id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -221,24 +247,30 @@ impl<'p> TxnItem<'p> {
 
     pub(in crate::store) fn encode_into(&self, out: &mut Vec<u8>) {
         let expires_at = self.stored().and_then(|stored| stored.expiry.time());
-        let (tag, operands) = match self.content {
-            Content::Unread => (0, [0, 0]),
-            Content::Absent => (1, [0, 0]),
-            Content::Present(stored) => (2, [stored.revision, expires_at.unwrap_or(0)]),
-            Content::Touched(stored) => (3, [stored.revision, expires_at.unwrap_or(0)]),
+        let (variant, operands) = match self.content {
+            Content::Unread => (variant::UNREAD, [0, 0]),
+            Content::Absent => (variant::ABSENT, [0, 0]),
+            Content::Present(stored) => (variant::PRESENT, [stored.revision, expires_at.unwrap_or(0)]),
+            Content::Touched(stored) => (variant::TOUCHED, [stored.revision, expires_at.unwrap_or(0)]),
             Content::Gap {
                 count, is_exact, ..
-            } => (if is_exact { 4 } else { 5 }, [count, 0]),
+            } => match is_exact {
+                true => (variant::GAP, [count, 0]),
+                false => (variant::PARTLY_COUNTED_GAP, [count, 0]),
+            },
             Content::Page {
                 number, is_written, ..
-            } => (if is_written { 7 } else { 6 }, [number, 0]),
-            Content::Exists => (8, [0, 0]),
-            Content::Deleted { revision } => (9, [revision, 0]),
-            Content::AbsentSince(revision) => (10, [revision, 0]),
+            } => match is_written {
+                true => (variant::WRITTEN_PAGE, [number, 0]),
+                false => (variant::READ_PAGE, [number, 0]),
+            },
+            Content::Exists => (variant::EXISTS, [0, 0]),
+            Content::Deleted { revision } => (variant::DELETED, [revision, 0]),
+            Content::AbsentSince(revision) => (variant::ABSENT_SINCE, [revision, 0]),
         };
         let value_type = self.stored().map_or(0, |stored| stored.value_type as u8);
         let flag = if expires_at.is_some() { HAS_EXPIRY } else { 0 };
-        out.extend_from_slice(&[tag | value_type << 4 | flag, self.cause]);
+        out.extend_from_slice(&[variant | value_type << TYPE_SHIFT | flag, self.cause]);
         out.extend_from_slice(&(self.key.len() as u16).to_le_bytes());
         out.extend_from_slice(&(self.data().len() as u32).to_le_bytes());
         out.extend_from_slice(operands.map(u64::to_le_bytes).as_flattened());
@@ -250,36 +282,38 @@ impl<'p> TxnItem<'p> {
     #[inline]
     pub(super) fn decode(bytes: &'p [u8]) -> Option<TxnItem<'p>> {
         let (header, rest) = bytes.split_first_chunk::<ITEM_HEADER_BYTES>()?;
-        let (tag, cause, operand) = (header[0] & 0xf, header[1], u64_at(header, 8));
+        let [tag, cause, ..] = *header;
+        let variant = tag & VARIANT_MASK;
+        let operand = u64_at(header, 8);
         let (key, rest) =
             rest.split_at_checked(u16::from_le_bytes([header[2], header[3]]).into())?;
         let bytes = rest.get(..u32_at(header, 4) as usize)?;
         let stored = StoredValue {
             revision: operand,
             expiry: Expiry::from_ttl_time(
-                (header[0] & HAS_EXPIRY != 0).then(|| u64_at(header, 16)),
+                (tag & HAS_EXPIRY != 0).then(|| u64_at(header, 16)),
             ),
-            value_type: ValueType::from_u8((header[0] & !HAS_EXPIRY) >> 4)?,
+            value_type: ValueType::from_u8((tag & !HAS_EXPIRY) >> TYPE_SHIFT)?,
             bytes,
         };
-        let content = match (tag, bytes) {
-            (0, []) => Content::Unread,
-            (1, []) => Content::Absent,
-            (2, _) => Content::Present(stored),
-            (3, _) => Content::Touched(stored),
-            (4 | 5, end) => Content::Gap {
+        let content = match (variant, bytes) {
+            (variant::UNREAD, []) => Content::Unread,
+            (variant::ABSENT, []) => Content::Absent,
+            (variant::PRESENT, _) => Content::Present(stored),
+            (variant::TOUCHED, _) => Content::Touched(stored),
+            (variant::GAP | variant::PARTLY_COUNTED_GAP, end) => Content::Gap {
                 end,
                 count: operand,
-                is_exact: tag == 4,
+                is_exact: variant == variant::GAP,
             },
-            (6 | 7, _) => Content::Page {
+            (variant::READ_PAGE | variant::WRITTEN_PAGE, _) => Content::Page {
                 number: operand,
                 bytes,
-                is_written: tag == 7,
+                is_written: variant == variant::WRITTEN_PAGE,
             },
-            (8, []) => Content::Exists,
-            (9, []) => Content::Deleted { revision: operand },
-            (10, []) => Content::AbsentSince(operand),
+            (variant::EXISTS, []) => Content::Exists,
+            (variant::DELETED, []) => Content::Deleted { revision: operand },
+            (variant::ABSENT_SINCE, []) => Content::AbsentSince(operand),
             _ => return None,
         };
         Some(TxnItem {
@@ -376,28 +410,32 @@ pub(super) enum Wanted<'p> {
 /// malformed or out of order.
 ///
 /// ```text
-/// key  | wants u8 (bit 0: value, bit 1: existence, bit 3: pages) | length u16 | key |
-///      | with bit 3: length u32 | page hint |
-/// gap  | wants u8 (bit 2: count) | length u16 | first key | length u16 | end | highest expected count u32 |
+/// key  | wants u8 | length u16 | key | with PAGES: length u32 | page hint |
+/// gap  | COUNT u8 | length u16 | first key | length u16 | end | highest expected count u32 |
 /// ```
 pub(super) fn decode_lock_requests(
     mut bytes: &[u8],
 ) -> impl Iterator<Item = (TxnItem<'_>, Wanted<'_>)> {
     let mut previous = TxnItem::new(&[], Content::Unread);
     std::iter::from_fn(move || {
-        let (&tag, rest) = bytes.split_first()?;
+        let (&bits, rest) = bytes.split_first()?;
         let (key, rest) = split_key(rest)?;
         let unread = TxnItem::new(key, Content::Unread);
-        let (item, wanted, rest) = match tag {
-            0 => (unread, Wanted::Nothing, rest),
-            1 | 3 => (unread, Wanted::Value, rest),
-            2 => (unread, Wanted::Existence, rest),
-            9 | 11 => {
+        // A value also tells whether its key exists.
+        let bits = match bits & wants::VALUE {
+            0 => bits,
+            _ => bits & !wants::EXISTENCE,
+        };
+        let (item, wanted, rest) = match bits {
+            wants::NOTHING => (unread, Wanted::Nothing, rest),
+            wants::VALUE => (unread, Wanted::Value, rest),
+            wants::EXISTENCE => (unread, Wanted::Existence, rest),
+            _ if bits == wants::VALUE | wants::PAGES => {
                 let (length, rest) = split_u32(rest)?;
                 let (hint, rest) = rest.split_at_checked(length as usize)?;
                 (unread, Wanted::ValueAndPages { hint }, rest)
             }
-            4 => {
+            wants::COUNT => {
                 let (end, rest) = split_key(rest)?;
                 let (count_max, rest) = split_u32(rest)?;
                 let gap = TxnItem::gap(key, end);

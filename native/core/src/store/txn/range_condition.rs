@@ -38,6 +38,7 @@ pub(in crate::store) fn count_holds(
         count += local;
         rejection = rejection.or((!is_exact).then_some(Rejection::OverLimit));
     }
+    // A lower bound above `expected` already disproves the condition.
     match rejection {
         Some(rejection) if count <= expected => Err(rejection.into()),
         _ => Ok(count == expected),
