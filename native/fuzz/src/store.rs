@@ -8,8 +8,8 @@
 //! page_reclamation.rs. Functions: Predecessor::decode, StoredValue::decode,
 //! parse_if_live, decode_session, decode_applied_batch, decode_applied, decode_row, decode_items,
 //! decode_lock_requests, TxnItem::decode, ReadSet::decode, WriteSetChunk::decode and
-//! ChangeKind::decode. Checking snapshot rows also reaches lock_table.rs, absent_keys.rs,
-//! Timer::parse and QueuedEntry::parse.
+//! ChangeKind::decode (change.rs). Checking snapshot rows also reaches lock_table.rs,
+//! absent_keys.rs, Timer::parse and QueuedEntry::parse.
 
 use std::cell::Cell;
 use std::mem::ManuallyDrop;

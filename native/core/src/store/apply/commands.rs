@@ -25,7 +25,7 @@ use crate::store::txn::cross_shard::KeyOwnership;
 use crate::store::txn::payload::LockId;
 use crate::store::txn::range_condition::count_holds;
 use crate::store::txn::{coordinator, participant};
-use crate::store::watch::change_log::ChangeCapture;
+use crate::store::watch::capture::ChangeCapture;
 
 /// Passes each command of one client batch the parts of the apply batch that it uses.
 pub(super) struct CommandDispatcher<'a> {

@@ -33,7 +33,7 @@ use crate::store::redis::halted_runs::remove_halted_runs;
 use crate::store::redis::scripts::DiscountedScripts;
 use crate::store::shard::split::execute_split;
 use crate::store::txn::cross_shard::KeyOwnership;
-use crate::store::watch::change_log::ChangeCapture;
+use crate::store::watch::capture::ChangeCapture;
 use crate::store::{AppliedPosition, RealTime, StoreError, StoreLimits};
 
 /// The sizes of the headers that precede the results of a record and of a client batch. See

@@ -28,7 +28,8 @@ use crate::command::{LockRequestId, LockStep};
 use crate::store::StoreError;
 use crate::store::expiry::clock::Expiry;
 use crate::store::expiry::timer::Timer;
-use crate::store::watch::change_log::{ChangeCapture, ChangeKind};
+use crate::store::watch::capture::ChangeCapture;
+use crate::store::watch::change::ChangeKind;
 
 /// The limit on waiters for one lock. Each renewal by a waiter rewrites the whole queue.
 const WAITERS_MAX: usize = 1_024;

@@ -5,7 +5,7 @@ use crate::store::db::keys::{
     KIND_DATA, KIND_GROUP, KIND_PAGE, KIND_TIMER, USERS_KEY, split_page_key,
 };
 use crate::store::db::value::StoredValue;
-use crate::store::watch::change_log::Change;
+use crate::store::watch::change::Change;
 use crate::store::{KeyRange, is_valid_row};
 
 /// Takes the client's key to which a selected row belongs, if any, and then the row.

@@ -13,7 +13,7 @@ use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::expiry::clock::ExpiryClock;
 use crate::store::expiry::timer::Timer;
 use crate::store::redis::page_buffer::{PageEdit, splice};
-use crate::store::watch::change_log::{Change, ChangeKind};
+use crate::store::watch::change::{Change, ChangeKind};
 use crate::store::{AppliedPosition, StagedState, StoreError};
 
 pub struct BackupReplay<'s> {

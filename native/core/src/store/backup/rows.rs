@@ -8,7 +8,7 @@ use crate::store::db::keys::{
 };
 use crate::store::redis::page_buffer::PageEdit;
 use crate::store::shard::replace::is_valid_row;
-use crate::store::watch::change_log::{CHANGE_HEADER_BYTES, Change, ChangeKind};
+use crate::store::watch::change::{CHANGE_HEADER_BYTES, Change, ChangeKind};
 
 /// The first byte of each key in an incremental backup. No row of the store has this kind.
 const KIND_INCREMENT: u8 = 5;

@@ -22,7 +22,7 @@ use crate::store::apply::locks::{load_lock_state, save_lock_state};
 use crate::store::apply::outcome::{Executed, Outcome};
 use crate::store::apply::staged_data::StagedData;
 use crate::store::txn::lock_table::TxnLocks;
-use crate::store::watch::change_log::ChangeCapture;
+use crate::store::watch::capture::ChangeCapture;
 
 /// A key is not deleted while a cross-shard transaction has locked it. Its timer is postponed by
 /// this much.

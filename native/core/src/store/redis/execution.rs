@@ -37,7 +37,8 @@ use crate::store::db::keys::is_valid_key;
 use crate::store::expiry::clock::Expiry;
 use crate::store::shard::key_range::prefix_end;
 use crate::store::txn::cross_shard::KeyOwnership;
-use crate::store::watch::change_log::{ChangeCapture, ChangeKind};
+use crate::store::watch::capture::ChangeCapture;
+use crate::store::watch::change::ChangeKind;
 
 /// The fixed cost of reading or writing a key.
 pub(in crate::store) const KEY_COST: usize = 256;

@@ -30,7 +30,8 @@ use crate::store::db::keys::{RowRange, client_row_ranges, log_base_key};
 use crate::store::db::keyspace::{Keyspace, Keyspaces};
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::txn::lock_table::TxnLocks;
-use crate::store::watch::change_log::{Change, ChangeKind, ChangeLog};
+use crate::store::watch::change::{Change, ChangeKind};
+use crate::store::watch::change_log::ChangeLog;
 use crate::store::{AppliedPosition, KeyRange};
 
 /// A group that a split created on this node.

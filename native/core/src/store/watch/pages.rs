@@ -16,9 +16,8 @@
 use eraft_redis::ValueType;
 use flatbuffers::FlatBufferBuilder;
 
-use super::change_log::{
-    CHANGE_HEADER_BYTES, Change, ChangeKind, ChangeLogHead, STORED_PAGE_BYTES, parse_page,
-};
+use super::change::{CHANGE_HEADER_BYTES, Change, ChangeKind};
+use super::change_log::{ChangeLogHead, STORED_PAGE_BYTES, parse_page};
 use crate::command::ParsedChangeRequest;
 use crate::command::limits::{KEY_BYTES_MAX, REPLY_BYTES_MAX};
 use crate::generated::command::eraft::command as fbs;
