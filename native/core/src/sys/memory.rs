@@ -94,10 +94,6 @@ impl MemoryFileSystem {
     }
 }
 
-// `begin_op` counts an operation, and fails if an error is injected into it. So does
-// `begin_mutating_op`, except that it returns a power loss as `deferred_result`: the change is
-// still made and may survive the crash, and only then does the call fail. `next_fault` counts an
-// operation and leaves the fault to the caller.
 impl FileSystem for MemoryFileSystem {
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         let mut disk = self.disk.lock();

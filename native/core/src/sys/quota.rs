@@ -7,8 +7,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::file_system::{File, Space, is_resource_exhaustion};
+use super::file_system::{File, is_resource_exhaustion};
+use super::space::Space;
 
+/// A probe measures the quota to within about this size.
 const PRECISION_BYTES: u64 = 64 * 1024;
 
 /// A directory and the most bytes that it can hold, or `None` if the last probe did not reach a
@@ -37,7 +39,8 @@ impl Quota {
     pub(crate) fn probe(&self, dir: &Path, file: &dyn File, mut bytes: u64) -> std::io::Result<()> {
         let length = file.len()?;
         let error = file.allocate(length + bytes).err();
-        // The addon reports `EDQUOT` as `ENOSPC`, so only the free space tells them apart.
+        // The addon reports `EDQUOT` as `ENOSPC`, so only the free space tells them apart. The
+        // factor of 2 is a margin for other writers to the disk.
         let is_exceeded = error.is_some_and(|error| is_resource_exhaustion(&error))
             && Space::of(dir).free_bytes > 2 * bytes + PRECISION_BYTES;
         // A binary search: each step tries to add half as much, and fails if that does not fit.

@@ -221,7 +221,7 @@ fn allocate(file: &fs::File, bytes: u64) -> io::Result<()> {
     }
     let error = io::Error::last_os_error();
     match error.raw_os_error() {
-        // Preallocation is optional, because the caller (the WAL) fills the file with zeros anyway.
+        // Preallocation is optional. A caller that needs the space must also write to the file.
         Some(libc::EOPNOTSUPP | libc::ENOSYS) => Ok(()),
         _ => Err(error),
     }
