@@ -122,6 +122,7 @@ fn fuzz_batch(bytes: &mut [u8]) -> bool {
             usize::from(command.sub_command_count)
         );
         assert!(!matches!(command.action, Action::Condition(_)));
+        // These two commands take no revision.
         count += u32::from(!matches!(
             command.action,
             Action::Events { .. } | Action::BackupRecord { .. }
@@ -185,37 +186,11 @@ pub(crate) fn build_payload(encoded_batches: &[impl AsRef<[u8]>]) -> Vec<u8> {
 /// revision of its `REGISTER` command, so the first batch creates session 100, which a later batch
 /// uses.
 pub(crate) fn sample_batches() -> Samples {
+    [key_batches(), lock_batches(), vec![redis_batch()], txn_step_batches()].concat()
+}
+
+fn key_batches() -> Samples {
     use kind::*;
-    // The 16-byte ids of two attempts to acquire a lock.
-    let (request_id, other_request_id) = ("0123456789abcdef", "fedcba9876543210");
-    // Encodes each item as `| length u32 LE | item |`.
-    let list = |items: &[&str]| -> String {
-        items
-            .iter()
-            .map(|item| format!("{}\0\0\0{item}", item.len() as u8 as char))
-            .collect()
-    };
-    // Three lists: the readable key prefixes, the writable ones, and the command `INCR n`.
-    let redis_incr = &list(&[
-        &list(&["a", "n", "t"]),
-        &list(&["n"]),
-        &list(&["incr", "n"]),
-    ]);
-    // The id of the transaction lock that `PREPARE` creates below: participant group 1, coordinator
-    // group 1, and revision 119 (0x77), because 19 commands precede it.
-    let lock_id = "\x01\0\0\0\x01\0\0\0\x77\0\0\0\0\0\0\0";
-    // Both a read set and a chunk of a write set (store/txn/payload.rs).
-    let txn_payload = &[
-        lock_id,
-        // `IMPORT` reads this as a time, and `RESOLVE` as chunk 0 with 1 more to come
-        "\0\0\0\0\x01\0\0\0",
-        // an item: state 2 (present), cause 0 (ordinary write), key and value lengths 1
-        "\x02\0\x01\0\x01\0\0\0",
-        "\x01\0\0\0\0\0\0\0", // revision 1
-        // no expiry time; then key "w" and value "1"
-        "\0\0\0\0\0\0\0\0w1",
-    ]
-    .concat();
     // An id and a request hash, then a table size of 16 MiB.
     let idempotency = "i".repeat(48) + "\0\0\0\x01\0\0\0\0";
     vec![
@@ -277,6 +252,14 @@ pub(crate) fn sample_batches() -> Samples {
                 (VALUE_IS, 0, "t", "1", 0),
             ],
         ),
+    ]
+}
+
+fn lock_batches() -> Samples {
+    use kind::*;
+    // The 16-byte ids of two attempts to acquire a lock.
+    let (request_id, other_request_id) = ("0123456789abcdef", "fedcba9876543210");
+    vec![
         build_batch(
             0,
             &[
@@ -291,6 +274,24 @@ pub(crate) fn sample_batches() -> Samples {
                 (LOCK, 0, "l", other_request_id, 5_000),
             ],
         ),
+    ]
+}
+
+fn redis_batch() -> Vec<u8> {
+    use kind::*;
+    // Encodes each item as `| length u32 LE | item |`.
+    let list = |items: &[&str]| -> String {
+        items
+            .iter()
+            .map(|item| format!("{}\0\0\0{item}", item.len() as u8 as char))
+            .collect()
+    };
+    // Three lists: the readable key prefixes, the writable ones, and the command `INCR n`.
+    let redis_incr = &list(&[
+        &list(&["a", "n", "t"]),
+        &list(&["n"]),
+        &list(&["incr", "n"]),
+    ]);
         build_batch(
             0,
             &[
@@ -299,9 +300,29 @@ pub(crate) fn sample_batches() -> Samples {
                 // Declares a further key that the Redis command accesses.
                 (USES, 0, "a", "", 0),
                 // Any 16 bytes serve as the version of the watched key.
-                (UNCHANGED, 0, "t", request_id, 0),
+                (UNCHANGED, 0, "t", "0123456789abcdef", 0),
             ],
-        ),
+        )
+}
+
+fn txn_step_batches() -> Samples {
+    use kind::*;
+    // The id of the transaction lock that `PREPARE` creates below: participant group 1, coordinator
+    // group 1, and revision 119 (0x77), because 19 commands precede it.
+    let lock_id = "\x01\0\0\0\x01\0\0\0\x77\0\0\0\0\0\0\0";
+    // Both a read set and a chunk of a write set (store/txn/payload.rs).
+    let txn_payload = &[
+        lock_id,
+        // `IMPORT` reads this as a time, and `RESOLVE` as chunk 0 with 1 more to come
+        "\0\0\0\0\x01\0\0\0",
+        // an item: variant 2 (present), cause 0 (ordinary write), key and value lengths 1
+        "\x02\0\x01\0\x01\0\0\0",
+        "\x01\0\0\0\0\0\0\0", // revision 1
+        // no expiry time; then key "w" and value "1"
+        "\0\0\0\0\0\0\0\0w1",
+    ]
+    .concat();
+    vec![
         // Locks "w" and "x", and requests only the value of "w". Each key is encoded as
         // `| wants value u8 | key length u16 | key |`. The coordinator is group 1.
         build_batch(0, &[(PREPARE, 0, "w", "\x01\x01\0w\0\x01\0x", 1)]),
@@ -311,12 +332,12 @@ pub(crate) fn sample_batches() -> Samples {
         build_batch(0, &[(DECIDE, 0, "", lock_id, 0)]),
         build_batch(0, &[(RESOLVE, 0, "w", txn_payload, 0)]),
         // Any 16 bytes serve as the id of an unknown lock.
-        build_batch(0, &[(FORGET, 0, "", request_id, 0)]),
+        build_batch(0, &[(FORGET, 0, "", "0123456789abcdef", 0)]),
     ]
 }
 
-/// Builds a batch from tuples of (kind, sub-command count, key, value, operand). The operand depends
-/// on the kind, and is for example a TTL. `session` is 0 for a batch without a session.
+/// Builds a batch from tuples of (kind, sub-command count, key, value, operand). The operand
+/// depends on the kind, and is for example a TTL. `session` is 0 for a batch without a session.
 fn build_batch(session: u64, commands: &[(u8, u16, &str, &str, i64)]) -> Vec<u8> {
     let mut headers = Vec::new();
     let mut data = String::new();
@@ -369,7 +390,7 @@ pub(crate) fn sample_read() -> Vec<u8> {
 
 /// Builds a read with a Redis command, which reaches `RedisReads::parse` in redis_reads.rs.
 pub(crate) fn sample_redis_read() -> Vec<u8> {
-    let mut header = [0; 38];
+    let mut header = [0; 38]; // redis_reads.rs shows the fields
     header[26] = 1; // a cost limit of 64 KiB
     let redis = [&header[..], b"*2\r\n$3\r\nget\r\n$1\r\na\r\n"].concat();
     build_table(|builder| {

@@ -10,21 +10,25 @@ use eraft_core::engine::{
 
 use crate::decoder::{Decoder, Samples, Target, fix_trailing_checksum, text_samples};
 
+const DIRECTORY_ID: u64 = 1;
+
 pub(crate) const FILES: Target = &[
     Decoder::new("identity", sample_identities, fuzz_identity),
     Decoder::new("incarnations", sample_incarnations, fuzz_incarnations),
     Decoder::new("damage", sample_damage, fuzz_damage),
     Decoder::new(
         "users-file",
-        || vec![[SavedUsers::default().encode(1), vec![0; 64]].concat()],
+        // A slot of the file is longer than its contents.
+        || vec![[SavedUsers::default().encode(DIRECTORY_ID), vec![0; 64]].concat()],
         |bytes| {
-            SavedUsers::decode(bytes, 1)
-                .inspect(|users| assert!(bytes.starts_with(&users.encode(1))))
+            SavedUsers::decode(bytes, DIRECTORY_ID)
+                .inspect(|users| assert!(bytes.starts_with(&users.encode(DIRECTORY_ID))))
                 .is_some()
         },
     ),
     Decoder::new(
         "stream-content",
+        // One sample per tag. The tag is repeated to fill the fields that follow it.
         || vec![vec![1; 25], vec![2; 41], vec![3]],
         |bytes| StreamContent::decode(bytes).is_ok(),
     ),
@@ -93,6 +97,7 @@ fn sample_damage() -> Samples {
     let json = br#"{"reason":"checksum mismatch","stopped":{"1":7},"isDiscarding":true,
         "missing":[1,2],"hasLostLog":true,"tombstones":{"2":9},
         "conflicts":{"3":"entry 4 has another term"}}"#;
+    // The zeros make room for the checksum.
     vec![[&json[..], &[0; 4]].concat()]
 }
 
