@@ -14,7 +14,7 @@ use std::time::Duration;
 use super::WalError;
 use super::layout::{spare_path, temporary_path};
 use super::state::{Segment, SharedState, Spare};
-use super::types::{DISK_FULL_RETRY, WalOptions};
+use super::types::{DISK_FULL_RETRY, PAGE_BYTES, WalOptions};
 use crate::debug_invariant;
 use crate::sys::{self, File, FileShrinker, FileSystem, IO_CHUNK_BYTES, OpenMode};
 
@@ -269,8 +269,10 @@ impl Preallocator {
         // `min_segment_bytes` is just enough for the next write. Double it to leave space for later
         // writes.
         let min_bytes = HALVED_BYTES_MIN.max(2 * state.min_segment_bytes());
+        // Writes are padded to whole pages, and must never extend the file.
         preferred_bytes
             .unbounded_shr(self.halvings)
+            .next_multiple_of(PAGE_BYTES as u64)
             .max(min_bytes)
             .min(preferred_bytes)
     }
@@ -427,6 +429,16 @@ mod tests {
             preallocator.step(&shared).unwrap();
         }
         assert!(shared.state.lock().disk_full);
+    }
+
+    #[test]
+    fn a_halved_spare_consists_of_whole_pages() {
+        let page_bytes = PAGE_BYTES as u64;
+        let (mut preallocator, shared, fs) = empty_wal(2 * HALVED_BYTES_MIN + page_bytes);
+        fs.set_capacity(Some(2 * HALVED_BYTES_MIN));
+        preallocator.step(&shared).unwrap(); // the full size does not fit
+        preallocator.step(&shared).unwrap();
+        assert_eq!(fs.used_bytes(), HALVED_BYTES_MIN + page_bytes);
     }
 
     #[test]
