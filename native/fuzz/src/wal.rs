@@ -107,12 +107,12 @@ fn open_and_repair(bytes: &mut [u8]) -> bool {
     fs.create_dir(dir).unwrap();
     write_file_durably(&fs, &segment_path(dir, 1), bytes).unwrap();
     let list_segments = || Ok(segment_numbers(&fs.list(dir).unwrap()));
-    // With a non-empty list of groups, `open` repairs a corrupted WAL and reports those groups as
-    // damaged. With an empty list, corruption is an error.
+    // With a list of groups, `open` repairs a corrupted WAL and reports those groups as
+    // damaged. Without a list, corruption is an error.
     let open =
-        |groups: &[u32]| recover_or_repair(&fs, dir, list_segments, groups, /* repair id */ 7);
-    open(&[1])
-        .map(|_| drop(open(&[]).unwrap()))
+        |groups: Option<&[u32]>| recover_or_repair(&fs, dir, list_segments, groups, /* repair id */ 7);
+    open(Some(&[1]))
+        .map(|_| drop(open(None).unwrap()))
         .map_err(|error| {
             assert!(
                 matches!(

@@ -284,10 +284,7 @@ fn open_log(
         direct_io: options.direct_io,
         busy_poll: Duration::from_micros(options.poll_micros),
         salt: options.entropy_seed(),
-        repair_groups: match options.repair {
-            true => groups_to_repair(store),
-            false => Vec::new(),
-        },
+        repair_groups: options.repair.then(|| groups_to_repair(store)),
         clock_micros: Arc::new(move || clock.micros()),
     };
     Wal::open(

@@ -34,7 +34,7 @@ pub fn open(
         &*fs,
         dir,
         list_segments,
-        &options.repair_groups,
+        options.repair_groups.as_deref(),
         options.salt,
     )?;
     let mut state = recovered.state;

@@ -246,14 +246,14 @@ fn copy_durably(fs: &dyn FileSystem, from: &Path, to: &Path) -> Result<(), WalEr
 
 /// Recovers the WAL, and returns the result with the repair state, if any.
 ///
-/// `known_groups` lists the groups that the caller knows to exist. An empty list disables repair,
+/// `known_groups` lists the groups that the caller knows to exist. `None` disables repair,
 /// so that a corruption is an error. After a repair, these groups are reported as damaged, along
 /// with all groups found in the WAL. `repair_id` makes the names of `.damaged` files unique.
 pub fn recover_or_repair(
     fs: &dyn FileSystem,
     dir: &Path,
     list_segments: impl Fn() -> Result<Vec<u64>, WalError>,
-    known_groups: &[u32],
+    known_groups: Option<&[u32]>,
     repair_id: u64,
 ) -> Result<(Recovered, Option<RepairState>), WalError> {
     let mut repair_state = RepairState::read(fs, dir)?;
@@ -262,8 +262,8 @@ pub fn recover_or_repair(
     }
     let recover_with =
         |state: Option<&RepairState>| recover(fs, dir, &list_segments()?, state, OpenMode::Write);
-    let mut recovered = match recover_with(repair_state.as_ref()) {
-        Err(error @ WalError::Corrupted { .. }) if !known_groups.is_empty() => {
+    let mut recovered = match (recover_with(repair_state.as_ref()), known_groups) {
+        (Err(error @ WalError::Corrupted { .. }), Some(known_groups)) => {
             let previous = repair_state.as_ref();
             let mut planned = plan(
                 fs,
@@ -278,7 +278,7 @@ pub fn recover_or_repair(
             set_aside_segments(fs, dir, &mut planned)?;
             recover_with(Some(repair_state.insert(planned)))?
         }
-        result => result?,
+        (result, _) => result?,
     };
     if let Some(repair_state) = &repair_state {
         apply_repair_state(&mut recovered, repair_state);

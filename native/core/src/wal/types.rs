@@ -43,11 +43,11 @@ pub struct WalOptions {
     /// A random value that must differ for each `open`. Frames carry it, so stale bytes in a reused
     /// segment file are never taken for valid frames.
     pub salt: u64,
-    /// Enables repair if it is not empty; otherwise a corrupted WAL fails to open. Pass the groups
+    /// Enables repair if it is set; otherwise a corrupted WAL fails to open. Pass the groups
     /// that are known to exist on this node. Repair keeps the frames before the corruption. It
     /// reports these groups as damaged, and also every group that it finds in the WAL. See
     /// `repair.rs`.
-    pub repair_groups: Vec<u32>,
+    pub repair_groups: Option<Vec<u32>>,
     /// A monotonic clock in microseconds. Used only for fsync statistics.
     pub clock_micros: Arc<dyn Fn() -> u64 + Send + Sync>,
 }
@@ -65,7 +65,7 @@ impl WalOptions {
             direct_io: false,
             busy_poll: Duration::ZERO,
             salt: 1,
-            repair_groups: Vec::new(),
+            repair_groups: None,
             clock_micros: Arc::new(|| 0),
         }
     }

@@ -252,7 +252,7 @@ impl DataDir {
             direct_io: false,
             busy_poll: std::time::Duration::ZERO,
             salt: 99,
-            repair_groups: Vec::new(),
+            repair_groups: None,
             clock_micros: Arc::new(|| 0),
         };
         let on_progress = Arc::new(|| ());

@@ -24,7 +24,7 @@ pub fn normal_mode() -> WalOptions {
 
 pub fn repair_mode() -> WalOptions {
     WalOptions {
-        repair_groups: ALL_GROUPS.to_vec(),
+        repair_groups: Some(ALL_GROUPS.to_vec()),
         ..options_with_small_segments()
     }
 }

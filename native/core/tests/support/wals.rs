@@ -44,7 +44,7 @@ pub fn default_options() -> WalOptions {
         busy_poll: Duration::from_micros(500),
         salt: new_salt(),
         // With an empty list, a corrupted WAL fails to open instead of being truncated.
-        repair_groups: Vec::new(),
+        repair_groups: None,
         clock_micros: Arc::new(|| 0),
     }
 }
