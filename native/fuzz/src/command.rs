@@ -186,7 +186,13 @@ pub(crate) fn build_payload(encoded_batches: &[impl AsRef<[u8]>]) -> Vec<u8> {
 /// revision of its `REGISTER` command, so the first batch creates session 100, which a later batch
 /// uses.
 pub(crate) fn sample_batches() -> Samples {
-    [key_batches(), lock_batches(), vec![redis_batch()], txn_step_batches()].concat()
+    [
+        key_batches(),
+        lock_batches(),
+        vec![redis_batch()],
+        txn_step_batches(),
+    ]
+    .concat()
 }
 
 fn key_batches() -> Samples {
@@ -292,17 +298,17 @@ fn redis_batch() -> Vec<u8> {
         &list(&["n"]),
         &list(&["incr", "n"]),
     ]);
-        build_batch(
-            0,
-            &[
-                // The final 1 is the time at which the request was received.
-                (REDIS, 2, "n", redis_incr, 1),
-                // Declares a further key that the Redis command accesses.
-                (USES, 0, "a", "", 0),
-                // Any 16 bytes serve as the version of the watched key.
-                (UNCHANGED, 0, "t", "0123456789abcdef", 0),
-            ],
-        )
+    build_batch(
+        0,
+        &[
+            // The final 1 is the time at which the request was received.
+            (REDIS, 2, "n", redis_incr, 1),
+            // Declares a further key that the Redis command accesses.
+            (USES, 0, "a", "", 0),
+            // Any 16 bytes serve as the version of the watched key.
+            (UNCHANGED, 0, "t", "0123456789abcdef", 0),
+        ],
+    )
 }
 
 fn txn_step_batches() -> Samples {

@@ -109,8 +109,9 @@ fn open_and_repair(bytes: &mut [u8]) -> bool {
     let list_segments = || Ok(segment_numbers(&fs.list(dir).unwrap()));
     // With a list of groups, `open` repairs a corrupted WAL and reports those groups as
     // damaged. Without a list, corruption is an error.
-    let open =
-        |groups: Option<&[u32]>| recover_or_repair(&fs, dir, list_segments, groups, /* repair id */ 7);
+    let open = |groups: Option<&[u32]>| {
+        recover_or_repair(&fs, dir, list_segments, groups, /* repair id */ 7)
+    };
     open(Some(&[1]))
         .map(|_| drop(open(None).unwrap()))
         .map_err(|error| {

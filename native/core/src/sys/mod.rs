@@ -20,11 +20,11 @@ mod real;
 mod space;
 
 pub(crate) use file_shrinker::{FileShrinker, IO_CHUNK_BYTES};
+pub(crate) use file_system::unless_missing;
 pub use file_system::{
     DIRECT_ALIGN, File, FileSystem, Lock, OpenMode, is_resource_exhaustion, read_exact_at,
     read_file, write_all_at, write_file_durably,
 };
-pub(crate) use file_system::unless_missing;
 pub use memory::MemoryFileSystem;
 pub use memory_state::Fault;
 pub(crate) use permissions::{

@@ -151,7 +151,9 @@ impl Item<'_> {
             CONF => Item::Conf {
                 group,
                 index: u64_at(bytes, 8),
-                conf: bytes.get(CONF_HEADER_BYTES..)?.get(..u32_at(bytes, 16) as usize)?,
+                conf: bytes
+                    .get(CONF_HEADER_BYTES..)?
+                    .get(..u32_at(bytes, 16) as usize)?,
             },
             GROUP => {
                 let bytes = bytes.get(..GROUP_BYTES)?;

@@ -31,8 +31,10 @@ const SEGMENT_MAGIC: u32 = u32::from_le_bytes(*b"eSEG");
 const FRAME_MAGIC: u32 = u32::from_le_bytes(*b"eFRM");
 pub(super) const END_MAGIC: u32 = u32::from_le_bytes(*b"eEND");
 
-const _: () =
-    assert!(SEGMENT_HEADER_BYTES.is_multiple_of(ALIGN_BYTES) && FRAME_OVERHEAD_BYTES.is_multiple_of(ALIGN_BYTES));
+const _: () = assert!(
+    SEGMENT_HEADER_BYTES.is_multiple_of(ALIGN_BYTES)
+        && FRAME_OVERHEAD_BYTES.is_multiple_of(ALIGN_BYTES)
+);
 
 /// The first bytes of a segment file.
 ///

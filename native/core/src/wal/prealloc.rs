@@ -141,13 +141,15 @@ impl Preallocator {
             (state.retired.pop_front(), state.spares.len(), is_disk_full)
         };
         match retired {
-            Some(segment) => match self.recycle_or_delete(shared, &segment, spare_count < SPARES_MAX) {
-                Err(error) if error.is_resource_exhausted() => {
-                    shared.state.lock().retired.push_front(segment);
-                    Ok(self.handle_disk_full(shared))
+            Some(segment) => {
+                match self.recycle_or_delete(shared, &segment, spare_count < SPARES_MAX) {
+                    Err(error) if error.is_resource_exhausted() => {
+                        shared.state.lock().retired.push_front(segment);
+                        Ok(self.handle_disk_full(shared))
+                    }
+                    recycled => recycled.map(|()| true),
                 }
-                recycled => recycled.map(|()| true),
-            },
+            }
             // While `disk_full` is set, an existing spare may be only the small fallback, so keep
             // trying to prepare a normal one.
             None if spare_count == 0 || is_disk_full => self.prepare_step(shared),

@@ -22,8 +22,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::items::{CheckpointedGroup, Item, Rebase, items};
 use super::layout::{
-    ALIGN_BYTES, END_MAGIC, FRAME_HEADER_BYTES, FRAME_OVERHEAD_BYTES, FrameHeader, FrameKind, SegmentHeader,
-    verified_items, verify_frame,
+    ALIGN_BYTES, END_MAGIC, FRAME_HEADER_BYTES, FRAME_OVERHEAD_BYTES, FrameHeader, FrameKind,
+    SegmentHeader, verified_items, verify_frame,
 };
 use super::types::{HardState, Vote};
 use crate::bytes::u32_at;

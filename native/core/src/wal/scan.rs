@@ -3,7 +3,8 @@
 //! format.
 
 use super::layout::{
-    ALIGN_BYTES, FRAME_HEADER_BYTES, FrameHeader, FrameKind, SEGMENT_HEADER_BYTES, SegmentHeader, verify_frame,
+    ALIGN_BYTES, FRAME_HEADER_BYTES, FrameHeader, FrameKind, SEGMENT_HEADER_BYTES, SegmentHeader,
+    verify_frame,
 };
 
 /// A frame with valid checksums that continues the chain of frames.

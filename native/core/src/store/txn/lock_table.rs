@@ -64,7 +64,9 @@ impl LockState {
 
     fn encode(self) -> Vec<u8> {
         match self {
-            LockState::Prepared { next_chunk } => [&[Self::PREPARED][..], &next_chunk.to_le_bytes()].concat(),
+            LockState::Prepared { next_chunk } => {
+                [&[Self::PREPARED][..], &next_chunk.to_le_bytes()].concat()
+            }
             LockState::Imported {
                 term,
                 participant_time,

@@ -250,8 +250,12 @@ impl<'p> TxnItem<'p> {
         let (variant, operands) = match self.content {
             Content::Unread => (variant::UNREAD, [0, 0]),
             Content::Absent => (variant::ABSENT, [0, 0]),
-            Content::Present(stored) => (variant::PRESENT, [stored.revision, expires_at.unwrap_or(0)]),
-            Content::Touched(stored) => (variant::TOUCHED, [stored.revision, expires_at.unwrap_or(0)]),
+            Content::Present(stored) => {
+                (variant::PRESENT, [stored.revision, expires_at.unwrap_or(0)])
+            }
+            Content::Touched(stored) => {
+                (variant::TOUCHED, [stored.revision, expires_at.unwrap_or(0)])
+            }
             Content::Gap {
                 count, is_exact, ..
             } => match is_exact {
@@ -290,9 +294,7 @@ impl<'p> TxnItem<'p> {
         let bytes = rest.get(..u32_at(header, 4) as usize)?;
         let stored = StoredValue {
             revision: operand,
-            expiry: Expiry::from_ttl_time(
-                (tag & HAS_EXPIRY != 0).then(|| u64_at(header, 16)),
-            ),
+            expiry: Expiry::from_ttl_time((tag & HAS_EXPIRY != 0).then(|| u64_at(header, 16))),
             value_type: ValueType::from_u8((tag & !HAS_EXPIRY) >> TYPE_SHIFT)?,
             bytes,
         };

@@ -75,9 +75,13 @@ impl ChangeKind {
             ChangeKind::Delete { revision } => (DELETE, revision),
             ChangeKind::Split { child_group } => (SPLIT, child_group.into()),
             ChangeKind::Touch { revision } => (TOUCH, revision),
-            ChangeKind::LockAvailable { holder_token } => (LOCK_AVAILABLE, holder_token.unwrap_or(0)),
+            ChangeKind::LockAvailable { holder_token } => {
+                (LOCK_AVAILABLE, holder_token.unwrap_or(0))
+            }
             ChangeKind::Message { revision } => (MESSAGE, revision),
-            ChangeKind::PageSplice { start, end } => (PAGE_SPLICE, u64::from(start) | u64::from(end) << 32),
+            ChangeKind::PageSplice { start, end } => {
+                (PAGE_SPLICE, u64::from(start) | u64::from(end) << 32)
+            }
             ChangeKind::PageReplace => (PAGE_REPLACE, 0),
         }
     }
