@@ -14,6 +14,7 @@ import { CommandOrder, type CommandRoute, type InFlight } from './command-order.
 import type { CommandRun, RunOutput } from './command-run.js';
 import type { RedisContext } from './context.js';
 import { consumesElements, type Dispatcher, dispatch } from './dispatch.js';
+import { fairShareThrottle } from './fair-share-throttle.js';
 import { InputMemory, PARSE_STEP_BYTES } from './input-memory.js';
 import { COMMAND_TIMEOUT_MS, isOutage } from './outage.js';
 import { ReadRun } from './read-run.js';
@@ -24,7 +25,6 @@ import { RequestQueue, TOO_LARGE } from './request-queue.js';
 import { memoryBytesOf, RequestReader } from './request-reader.js';
 import type { Session, SessionConnection } from './session.js';
 import type { SharedMessage } from './shared-message.js';
-import { fairShareThrottle } from './time-slicer.js';
 import { put, WriteRun } from './write-run.js';
 
 /** The limit on queued commands, and separately on unsent replies. */

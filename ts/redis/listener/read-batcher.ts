@@ -19,8 +19,9 @@ import {
   redisReadBatchBytes,
   writeRedisReadBatch,
 } from '../proto/reads.js';
+import { fairShareThrottle } from './fair-share-throttle.js';
 import { BufferView } from './request-reader.js';
-import { fairShareThrottle, type TimeSlicer } from './time-slicer.js';
+import type { TimeSlicer } from './time-slicer.js';
 
 /** The output of one native call. It has room for the largest value, in addition to the smaller replies before it. */
 const OUTPUT_BYTES = 1.5 * LIMITS.valueBytesMax;

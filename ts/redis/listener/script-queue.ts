@@ -12,8 +12,8 @@ import { MiB } from '../../base/limits.js';
 import { queueMicrotask } from '../../base/timers.js';
 import { type FairShare, SCRIPT_WORK_MAX } from '../../kv/auth/quota.js';
 import type { Execution } from '../client/request.js';
+import { fairShareThrottle } from './fair-share-throttle.js';
 import { RedisError } from './replies.js';
-import { fairShareThrottle } from './time-slicer.js';
 
 /** The limit for a whole node. It is divided among the listener threads, each of which gets at least one batch. */
 const BATCHES_IN_FLIGHT_MAX = 4;

@@ -24,7 +24,7 @@ interface Sibling {
   readonly port: MessagePort;
   /** Resolves the questions that the sibling has not answered yet. */
   readonly unanswered: Map<number, (value: unknown) => void>;
-  /** What is sent on the next tick. */
+  /** The questions and answers that a pending `nextTick` callback will send as one message. */
   outbox: Required<Omit<Message, 'update'>> | undefined;
 }
 
@@ -55,7 +55,7 @@ export class Siblings {
     };
   }
 
-  /** Returns a function for one use. It resolves when every thread has called it or has closed, with their values. */
+  /** Returns a function to call once. It resolves with the values of all threads, when each has called it or closed. */
   rendezvous(name: string): (value: number) => Promise<number[]> {
     let arrive: (value: number) => void;
     const arrived = new Promise<number>((resolve) => {
@@ -121,7 +121,7 @@ export class Siblings {
   #onMessage(sibling: Sibling, { update, questions = [], answers = [] }: Message): void {
     const run = (name: string, args: readonly unknown[]): unknown => this.#operations.get(name)?.(...(args as never[]));
     if (update !== undefined) run(...update);
-    // A query may close connections, so it must not run within the `receiveUpdates` of one.
+    // A query may close connections, so it runs in a microtask: a connection may be calling `receiveUpdates` now.
     for (const [id, name, args] of questions)
       void Promise.resolve()
         .then(() => run(name, args))
@@ -136,4 +136,5 @@ export class Siblings {
   }
 }
 
+/** Adds up the threads' answers to a query for a count. */
 export const sum = (numbers: readonly number[]): number => numbers.reduce((total, number) => total + number, 0);

@@ -8,12 +8,12 @@ type User = FairShare | string;
 
 /**
  * Limits the time that the Redis server uses in each event-loop turn, so that it cannot delay Raft heartbeats. Any work
- * that a client can make arbitrarily large must go through this class. Users take turns, so a user gains no time by
- * opening more connections. Work without a `user` is that of the administrators and of the listener itself.
+ * that a client can make arbitrarily large must go through this class. Users are served round-robin, so a user gains
+ * no time by opening more connections. Work without a `user` is that of the administrators and of the listener itself.
  */
 export class TimeSlicer {
   readonly #clock: Clock;
-  /** The user whose turn is next comes first. */
+  /** The work that waits for a later slice, by user. The first user is served next. */
   readonly #deferred = new Map<User | undefined, Set<() => void>>();
   /** The end of the current time slice, or undefined if none has started. */
   #sliceEnd: number | undefined;
@@ -44,7 +44,7 @@ export class TimeSlicer {
     return this.isExhausted ? new Promise((resolve) => this.defer(resolve)) : Promise.resolve();
   }
 
-  /** Calls `step` within a time slice. It must report a failure through its promise. */
+  /** Calls `step` within a time slice. `step` must report a failure through its promise. */
   run<T>(step: () => Promise<T>, user: FairShare | undefined): Promise<T> {
     return this.isExhausted ? new Promise((resolve) => this.defer(() => resolve(step()), user)) : step();
   }
@@ -62,7 +62,7 @@ export class TimeSlicer {
     });
   }
 
-  /** A user's turn is one piece of work, or lasts for as long as no other user waits. */
+  /** Runs one piece of each user's work in rotation, until the slice is used up. */
   #runDeferred(): void {
     for (const [user, queue] of this.#deferred) {
       for (const work of queue) {
@@ -88,20 +88,4 @@ export class TimeSlicer {
       if (this.#deferred.size > 0) this.#scheduleTurnEnd();
     });
   }
-}
-
-/** The returned check is true if a user has done more than its share of work. `resume` is called when it may go on. */
-export function fairShareThrottle(clock: Clock, resume: () => void): (fairShare: FairShare | undefined) => boolean {
-  let isTimerSet = false;
-  return (fairShare) => {
-    const delayMs = fairShare?.workDelayMs ?? 0;
-    if (delayMs > 0 && !isTimerSet) {
-      isTimerSet = true;
-      clock.after(delayMs, () => {
-        isTimerSet = false;
-        resume();
-      });
-    }
-    return delayMs > 0;
-  };
 }
