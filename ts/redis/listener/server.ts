@@ -47,7 +47,7 @@ import { RedisStore } from './store.js';
 import { StreamSlots } from './stream-slots.js';
 import { TimeSlicer } from './time-slicer.js';
 
-/** At shutdown, the connections of consumers close this much earlier than the others. */
+/** At shutdown, *consumers*, the connections that have run a blocking command, close this much before the others. */
 const CONSUMER_GRACE_MS = 250;
 const TCP_KEEP_ALIVE_MS = 60_000;
 
@@ -145,23 +145,11 @@ export class RedisServer {
 
   /** Starts serving commands, once the node has recovered its data. */
   attach(service: RedisService): void {
-    const { masterName, threadCount, counts, limits, logger, clock, keepAliveClock, random, unixMs } = this.#options;
+    const { masterName, threadCount, logger, clock, unixMs } = this.#options;
     const { stats } = this;
     const memory = this.#clientMemory;
     const siblings = this.#siblings;
-    const arrivalClock = new ArrivalClock(counts.redisArrivalClockUs);
-    const openStore = (options?: Partial<KeyValueClientOptions>, user?: string): RedisStore =>
-      new RedisStore(
-        {
-          ...options,
-          transport: LocalTransport.shared(service, /* sendCapacity */ undefined, user),
-          clock,
-          keepAliveClock,
-          random,
-        },
-        () => service.unixMs(),
-        { arrivalClock, unixMs },
-      );
+    const openStore = this.#storeOpener(service);
     const store = openStore();
     const sessions = (): Session[] =>
       [...this.#connections].filter(({ isClosed }) => !isClosed).map(({ session }) => session);
@@ -174,23 +162,7 @@ export class RedisServer {
     const now = (): number => service.unixMs() ?? unixMs();
     const commands = commandTable(context, now, broker, sentinel, sessions);
     const dispatcher = new Dispatcher(commands);
-    const readBatcher = new ReadBatcher(service.cachedReads, clock, context.timeSlicer);
-    const scriptQueues = new ScriptQueues(clock, threadCount);
-    const streamSlots = new StreamSlots(threadCount);
-    const slots = new Slots('redisCallers', limits.redisConnectionsMax, counts);
-    const authenticator = new Authenticator(service.access, slots, threadCount, clock, limits.handshakeMs);
-    const openSession = (connection: SessionConnection): Session =>
-      new Session(counts.redisLastClientId.add(1), connection, {
-        service,
-        clock,
-        timeSlicer: context.timeSlicer,
-        stores,
-        broker,
-        scriptQueues,
-        streamSlots,
-        readBatcher,
-        authenticator,
-      });
+    const openSession = this.#sessionOpener(service, stores, broker, context.timeSlicer);
     const connectionDeps = { ...context, dispatcher, openSession, memory };
     const isolation = new IsolationMonitor(
       clock,
@@ -209,6 +181,35 @@ export class RedisServer {
         .onLeaderChange()
         .catch((error) => logger.warn('cannot notify Redis clients of the new leader', { error }));
     });
+  }
+
+  /** Returns a function that opens an in-process client of `service`. */
+  #storeOpener(service: RedisService): (options?: Partial<KeyValueClientOptions>, user?: string) => RedisStore {
+    const { counts, clock, keepAliveClock, random, unixMs } = this.#options;
+    const arrivalClock = new ArrivalClock(counts.redisArrivalClockUs);
+    const clocks = { arrivalClock, clusterUnixMs: () => service.unixMs(), wallClock: unixMs };
+    return (options, user) => {
+      const transport = LocalTransport.shared(service, /* sendCapacity */ undefined, user);
+      return new RedisStore({ ...options, transport, clock, keepAliveClock, random }, clocks);
+    };
+  }
+
+  /** Creates what all sessions share, and returns a function that opens the session of a new connection. */
+  #sessionOpener(service: RedisService, stores: UserClients<RedisStore>, broker: Broker, timeSlicer: TimeSlicer) {
+    const { threadCount, counts, limits, clock } = this.#options;
+    const slots = new Slots('redisCallers', limits.redisConnectionsMax, counts);
+    const deps = {
+      service,
+      clock,
+      timeSlicer,
+      stores,
+      broker,
+      readBatcher: new ReadBatcher(service.cachedReads, clock, timeSlicer),
+      scriptQueues: new ScriptQueues(clock, threadCount),
+      streamSlots: new StreamSlots(threadCount),
+      authenticator: new Authenticator(service.access, slots, threadCount, clock, limits.handshakeMs),
+    };
+    return (connection: SessionConnection) => new Session(counts.redisLastClientId.add(1), connection, deps);
   }
 
   #onIsolated(): void {

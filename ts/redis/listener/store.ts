@@ -14,26 +14,28 @@ import { COMMAND_TIMEOUT_MS } from './outage.js';
 import { ShardReads } from './shard-reads.js';
 import type { WatchKey } from './wait-queues.js';
 
-interface LocalNode {
+interface StoreClocks {
   readonly arrivalClock: ArrivalClock;
-  readonly unixMs: () => number;
+  /** Returns the Unix time on which the nodes agree, or undefined if it is not known yet. */
+  readonly clusterUnixMs: () => number | undefined;
+  /** Returns the Unix time of this machine. */
+  readonly wallClock: () => number;
 }
 
 export class RedisStore extends KeyValueClient {
-  /** All clients of a listener share it. */
+  /** Shared by every `RedisStore` of a listener. */
   readonly arrivalClock: ArrivalClock;
   readonly #extension = KeyValueClient.extensionOf(this);
-  /** Returns the Unix time on which the nodes agree, or undefined if it is not known yet. */
   readonly #clusterUnixMs: () => number | undefined;
   readonly #wallClock: () => number;
   readonly reader: ShardReads;
   readonly multipartReads = this.#extension.multipartReads;
 
-  constructor(options: KeyValueClientOptions, clusterUnixMs: () => number | undefined, node: LocalNode) {
+  constructor(options: KeyValueClientOptions, { arrivalClock, clusterUnixMs, wallClock }: StoreClocks) {
     super({ timeoutMs: COMMAND_TIMEOUT_MS, attemptTimeoutMs: CALL_DEFAULTS.timeoutMs, ...options });
-    this.arrivalClock = node.arrivalClock;
+    this.arrivalClock = arrivalClock;
     this.#clusterUnixMs = clusterUnixMs;
-    this.#wallClock = node.unixMs;
+    this.#wallClock = wallClock;
     this.reader = new ShardReads(this.#extension);
   }
 
@@ -79,7 +81,7 @@ export class RedisStore extends KeyValueClient {
     return Math.floor((this.#clusterUnixMs() ?? this.#wallClock()) * 1000);
   }
 
-  /** Only a script can see microseconds, so other requests do not advance the clock. */
+  /** Returns a request's Unix time. Only a script can see microseconds, so other requests skip `arrivalClock`. */
   #arrivalMs({ commands }: RedisRequest): number | undefined {
     const unixMs = this.#clusterUnixMs();
     const hasScript = commands.some((args) => args[0] === EVAL.eval || args[0] === EVAL.eval_ro);

@@ -35,11 +35,12 @@ import type { RedisStore } from './store.js';
 
 /** EXEC sends a check for each watched key, in one batch with the transaction itself. */
 const WATCHED_KEYS_MAX = LIMITS.batchCommandsMax - 1;
+/** The internal command that returns a key's version stamp, which has `STAMP_BYTES`. */
 const WATCHSTAMP = fromLatin1('watchstamp');
+const STAMP_BYTES = 24;
 /** EXEC encodes all commands in one turn of the event loop, so their size alone is not a sufficient limit. */
 const COMMANDS_MAX = 65_536;
 const WORDS_MAX = 400_000;
-const STAMP_BYTES = 24;
 
 /** A command's form for the state machine or, for a local command, a function that runs it. */
 type Step = ReplicatedCommand | (() => ReplyOrPromise);
@@ -218,7 +219,7 @@ export class RedisTransaction {
     const { commands, positions } = withSelects(replicated);
     const keys: Buffer[] = [];
     for (const command of replicated) for (const key of command.keys) keys.push(key); // much faster than `flatMap`
-    // The source of a short script is logged with each call. It is still shared, but encoding would copy it.
+    // An EVALSHA is logged with its script's source if that is short, so check the size again before encoding.
     if (encodedBytes(commands) > REQUEST_BYTES_MAX)
       throwRedisError(
         `EXECABORT with the sources of its scripts, the transaction exceeds the limit of ${REQUEST_BYTES_MAX} bytes; split it into smaller ones`,
@@ -234,29 +235,38 @@ export class RedisTransaction {
     });
     if (result.hasWatchedKeyChanged) return nilArray(resp3);
     const allReplies = result.replies();
-    // Reversed, so that `pop` returns them in order.
-    const replicatedReplies = positions.map((position) => allReplies[position]).reverse();
-    const replies: Reply[] = [];
-    // The replies of the commands that run on this node have the same size limit as a request.
-    let remainingBytes = REQUEST_BYTES_MAX;
-    for (const step of steps) {
-      if (typeof step !== 'function') replies.push(await postProcessReply(step, replicatedReplies.pop()));
-      else {
-        const reply =
-          remainingBytes > 0
-            ? await session.paced(() => catchToReply(step))
-            : '-ERR not executed: the reply of the transaction is already too large\r\n';
-        remainingBytes -= reply.length;
-        replies.push(reply);
-      }
-    }
-    return array(replies);
+    const replicatedReplies = positions.map((position) => allReplies[position]);
+    return array(await finishSteps(steps, replicatedReplies, session));
   }
 
   #trackMemory(bytes: number): void {
     this.#memoryBytes += bytes;
     this.#onMemoryChange(bytes);
   }
+}
+
+/** Runs the local commands of a committed transaction, and returns the replies of all its commands in order. */
+async function finishSteps(
+  steps: readonly Step[],
+  replicatedReplies: readonly (Reply | undefined)[],
+  session: Executor,
+): Promise<Reply[]> {
+  let nextReplicated = 0;
+  const replies: Reply[] = [];
+  // The replies of the commands that run on this node have the same size limit as a request.
+  let remainingBytes = REQUEST_BYTES_MAX;
+  for (const step of steps) {
+    if (typeof step !== 'function') replies.push(await postProcessReply(step, replicatedReplies[nextReplicated++]));
+    else {
+      const reply =
+        remainingBytes > 0
+          ? await session.paced(() => catchToReply(step))
+          : '-ERR not executed: the reply of the transaction is already too large\r\n';
+      remainingBytes -= reply.length;
+      replies.push(reply);
+    }
+  }
+  return replies;
 }
 
 /** Inserts a SELECT wherever the database changes. `positions` tells where the given commands are in the result. */
