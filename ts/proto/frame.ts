@@ -11,6 +11,9 @@ import { putU32, u16At, u32At } from './integers.js';
 import { malformed } from './table-reader.js';
 
 export const FRAME_HEADER_BYTES = 16;
+export const FRAME_GROUP_OFFSET = 4;
+const FRAME_REQUEST_OFFSET = 8;
+export const FRAME_DEADLINE_OFFSET = 12;
 
 /** The id of the meta group. Frames that do not address keys use this group id too. */
 export const META_GROUP = 1;
@@ -85,7 +88,12 @@ export function readFrameHeader(frame: Uint8Array): FrameHeader {
   if (frame.length < FRAME_HEADER_BYTES)
     throw malformed(`the frame has ${frame.length} bytes, but its header needs ${FRAME_HEADER_BYTES}`);
   const kind = frame[0] ?? 0;
-  return { kind, group: u32At(frame, 4), request: u32At(frame, 8), deadlineMs: u32At(frame, 12) || undefined };
+  return {
+    kind,
+    group: u32At(frame, FRAME_GROUP_OFFSET),
+    request: u32At(frame, FRAME_REQUEST_OFFSET),
+    deadlineMs: u32At(frame, FRAME_DEADLINE_OFFSET) || undefined,
+  };
 }
 
 /** Writes the 16-byte header at `offset`. */
@@ -101,14 +109,14 @@ export function writeFrameHeader(
   frame[offset + 1] = 0;
   frame[offset + 2] = 0;
   frame[offset + 3] = 0;
-  putU32(frame, offset + 4, group);
-  putU32(frame, offset + 8, requestId);
-  putU32(frame, offset + 12, deadlineMs);
+  putU32(frame, offset + FRAME_GROUP_OFFSET, group);
+  putU32(frame, offset + FRAME_REQUEST_OFFSET, requestId);
+  putU32(frame, offset + FRAME_DEADLINE_OFFSET, deadlineMs);
 }
 
 /** Returns the request id without decoding the rest of the header. */
 export function readRequestId(frame: Uint8Array): number {
-  return u32At(frame, 8);
+  return u32At(frame, FRAME_REQUEST_OFFSET);
 }
 
 /**

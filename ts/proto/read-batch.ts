@@ -185,9 +185,25 @@ export function decodeReadResult(body: Uint8Array, offset = 0): ReadResult {
 // The fields `redis` of a ReadBatch and a ReadResult are opaque to the service, except for the parts of their headers
 // on which expiry and read leases depend.
 
-export const REDIS_READ_HEADER = { bytes: 38, flagsOffset: 32 } as const;
+export const REDIS_READ_HEADER = {
+  bytes: 38,
+  unixMicrosOffset: 8,
+  seedOffset: 16,
+  costMaxOffset: 24,
+  firstItemOffset: 28,
+  flagsOffset: 32,
+  databaseOffset: 33,
+  scopeLengthOffset: 34,
+} as const;
 export const REDIS_READ_FLAG = { resp3: 1, scoped: 2, undeclaredKeys: 4 } as const;
-export const REDIS_RESULT_HEADER = { bytes: 18, overdueOffset: 16 } as const;
+export const REDIS_RESULT_HEADER = {
+  bytes: 18,
+  errorCountOffset: 4,
+  costOffset: 8,
+  nextItemOffset: 12,
+  overdueOffset: 16,
+  nextStepOffset: 17,
+} as const;
 
 /**
  * Returns the position of the u64 log time from which a ReadBatch's commands compute TTLs.

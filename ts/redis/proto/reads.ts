@@ -105,19 +105,28 @@ export interface RedisReplies {
 }
 
 const NEXT_STEPS = ['continue', 'parts', 'higherCostLimit', 'log'] as const;
-const [STAR, DOLLAR, ZERO, CR, LF] = [42, 36, 48, 13, 10];
+const STAR = '*'.charCodeAt(0);
+const DOLLAR = '$'.charCodeAt(0);
+const ZERO = '0'.charCodeAt(0);
+const CR = '\r'.charCodeAt(0);
+const LF = '\n'.charCodeAt(0);
 /** Up to this length, a loop copies faster than `TypedArray.set`. */
 const SHORT_WORD_BYTES_MAX = 8;
 
-/**
- * The start of a linearizable ReadBatch, as u32 words: the root offset, a vtable with the fields `key_lengths`, `data`
- * and `redis`, the table's offset to it, and the offset of `key_lengths`. The offsets of the other two fields follow.
- */
-const TABLE_START = new Uint8Array(Uint32Array.of(24, 20 | (16 << 16), 0, 4 << 16, 8, 12 << 16, 20, 12).buffer);
+/** The constant start of a linearizable ReadBatch. The offsets to its fields `data` and `redis` follow. */
+const TABLE_START = Buffer.concat(
+  [
+    Uint32Array.of(24), // the offset of the table
+    Uint16Array.of(20, 16), // the vtable begins with its own size and the table's size
+    Uint16Array.of(0, 0, 0, 4, 8, 0, 0, 12), // the positions of `key_lengths`, `data` and `redis`; 0 for absent fields
+    Uint32Array.of(20, 12), // the table begins with the offsets back to the vtable, and forward to `key_lengths`
+  ].map(({ buffer }) => new Uint8Array(buffer)),
+);
 const DATA_FIELD = TABLE_START.length;
 const REDIS_FIELD = DATA_FIELD + 4;
 const KEY_LENGTHS = REDIS_FIELD + 4;
 
+// Each vector begins with its u32 length, and is padded to a multiple of 4 bytes.
 const dataOffset = ({ keyCount }: ReadCommands): number => KEY_LENGTHS + 4 + 4 * keyCount;
 const redisOffset = (commands: ReadCommands): number => dataOffset(commands) + 4 + ((commands.keyBytes + 3) & ~3);
 
@@ -164,14 +173,14 @@ function encodedBytes({ commands, scope }: RedisReads): number {
 function writeReads(out: Uint8Array, start: number, reads: RedisReads, firstItem: number, logTime: number): void {
   const { scope, resp3, hasUndeclaredKeys } = reads;
   putU64(out, start, Math.floor(logTime));
-  putU64(out, start + 8, reads.unixMicros);
-  putU64(out, start + 16, reads.seed);
-  putU32(out, start + 24, reads.costMax);
-  putU32(out, start + 28, firstItem);
+  putU64(out, start + REDIS_READ_HEADER.unixMicrosOffset, reads.unixMicros);
+  putU64(out, start + REDIS_READ_HEADER.seedOffset, reads.seed);
+  putU32(out, start + REDIS_READ_HEADER.costMaxOffset, reads.costMax);
+  putU32(out, start + REDIS_READ_HEADER.firstItemOffset, firstItem);
   out[start + REDIS_READ_HEADER.flagsOffset] =
     (resp3 ? FLAG.resp3 : 0) | (scope ? FLAG.scoped : 0) | (hasUndeclaredKeys ? FLAG.undeclaredKeys : 0);
-  out[start + 33] = reads.database;
-  putU32(out, start + 34, scope?.length ?? 0);
+  out[start + REDIS_READ_HEADER.databaseOffset] = reads.database;
+  putU32(out, start + REDIS_READ_HEADER.scopeLengthOffset, scope?.length ?? 0);
   const offset = scope ? writeBytes(out, start + REDIS_READ_HEADER.bytes, scope) : start + REDIS_READ_HEADER.bytes;
   reads.commands.writeResp(out, offset);
 }
@@ -219,7 +228,7 @@ export function decodeRedisResult(readResult: Uint8Array): RedisReplies {
   return decodeRedisReplies(readResult, start, start + count);
 }
 
-/** Decodes the ReadResult at `offset` in the storage engine's output. Undefined if it `hasOverdueRedisKey`. */
+/** Decodes the ReadResult at `offset` in the storage engine's output. Undefined if a key is overdue to expire. */
 export function decodeLocalRedisResult(output: Buffer, offset: number): RedisReplies | undefined {
   const { start, count } = new TableReader(output, offset).vector(READ_RESULT.redis, 1);
   return output[start + REDIS_RESULT_HEADER.overdueOffset] === 0
@@ -230,14 +239,14 @@ export function decodeLocalRedisResult(output: Buffer, offset: number): RedisRep
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeRedisReplies(bytes: Uint8Array, start = 0, end = bytes.length): RedisReplies {
   const textStart = start + REDIS_RESULT_HEADER.bytes;
-  const type = textStart <= end ? NEXT_STEPS[bytes[textStart - 1] as number] : undefined;
+  const type = textStart <= end ? NEXT_STEPS[bytes[start + REDIS_RESULT_HEADER.nextStepOffset] as number] : undefined;
   if (type === undefined) throw malformed('invalid result of Redis reads');
   const buffer = Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
   return {
     completed: u32At(bytes, start),
-    errorCount: u32At(bytes, start + 4),
-    cost: u32At(bytes, start + 8),
-    next: type === 'parts' ? { type, nextItem: u32At(bytes, start + 12) } : { type },
+    errorCount: u32At(bytes, start + REDIS_RESULT_HEADER.errorCountOffset),
+    cost: u32At(bytes, start + REDIS_RESULT_HEADER.costOffset),
+    next: type === 'parts' ? { type, nextItem: u32At(bytes, start + REDIS_RESULT_HEADER.nextItemOffset) } : { type },
     text: buffer.toString('latin1', textStart, end),
   };
 }

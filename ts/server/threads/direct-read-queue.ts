@@ -19,7 +19,7 @@ import {
 } from '../../kv/reads/plain-reads.js';
 import type { Requester } from '../../kv/requester.js';
 import type { KvService } from '../../kv/service.js';
-import { copyFrame, frameBody } from '../../proto/frame.js';
+import { copyFrame, FRAME_DEADLINE_OFFSET, FRAME_GROUP_OFFSET, frameBody } from '../../proto/frame.js';
 import { putU32, u32At } from '../../proto/integers.js';
 import type { DirectReads } from '../../threads/direct-reads.js';
 
@@ -28,11 +28,8 @@ import type { DirectReads } from '../../threads/direct-reads.js';
  * deadlines.
  */
 const BARRIER_WAIT_MS_MAX = 250;
-/** A thread reports at most one read in this time, with the number of keys read in its group since the last one. */
+/** A thread reports load at most this often: one sample read, and the keys read in its group since the last report. */
 const METER_INTERVAL_MS = 10;
-/** Fields of the frame header. They are accessed in place, because `readFrameHeader` allocates. */
-const GROUP_OFFSET = 4;
-const DEADLINE_OFFSET = 12;
 
 export interface DirectReadQueueDeps extends Pick<KvService, 'readBarrier' | 'meterReads'> {
   readonly storage: Pick<DirectReads, 'roleIn' | 'leaseLogTime' | 'readBatches' | 'countRead'>;
@@ -63,7 +60,8 @@ export class DirectReadQueue implements BatchReader {
 
   /** Handles any request. `frame` is valid only during the call. */
   handle(frame: Uint8Array, requester: Requester): void {
-    const group = u32At(frame, GROUP_OFFSET);
+    // The header's fields are accessed in place, because `readFrameHeader` allocates.
+    const group = u32At(frame, FRAME_GROUP_OFFSET);
     const summary = this.#deps.storage.roleIn(group) && summaryIfPlain(frame);
     if (summary === undefined) {
       this.#deps.send(frame, requester);
@@ -100,7 +98,7 @@ export class DirectReadQueue implements BatchReader {
     }
   }
 
-  /** For reads without a lease, and for those that it has not covered, such as of a key that is constantly written. */
+  /** For reads without a lease, and for reads that the lease does not cover, such as of a constantly written key. */
   #awaitBarrier(group: number, reads: PlainRead[]): void {
     if (this.#deps.storage.roleIn(group) !== 'leader') {
       this.#send(reads);
@@ -110,7 +108,7 @@ export class DirectReadQueue implements BatchReader {
     const startedAt = clock.now();
     let waitMs = BARRIER_WAIT_MS_MAX;
     // A read keeps half of its time for being sent as a request. A deadline of zero means that it has none.
-    for (const { frame } of reads) waitMs = Math.min(waitMs, u32At(frame, DEADLINE_OFFSET) / 2 || waitMs);
+    for (const { frame } of reads) waitMs = Math.min(waitMs, u32At(frame, FRAME_DEADLINE_OFFSET) / 2 || waitMs);
     const finish = (barrier?: ReadBarrier): void => {
       timer.cancel();
       // Whichever of the timer and the barrier comes second finds no reads.
@@ -132,8 +130,8 @@ export class DirectReadQueue implements BatchReader {
 
   #send(reads: readonly PlainRead[], elapsedMs = 0): void {
     for (const { frame, requester } of reads) {
-      const deadlineMs = u32At(frame, DEADLINE_OFFSET);
-      if (deadlineMs > 0) putU32(frame, DEADLINE_OFFSET, Math.max(1, deadlineMs - elapsedMs));
+      const deadlineMs = u32At(frame, FRAME_DEADLINE_OFFSET);
+      if (deadlineMs > 0) putU32(frame, FRAME_DEADLINE_OFFSET, Math.max(1, deadlineMs - elapsedMs));
       this.#deps.send(frame, requester);
     }
   }
