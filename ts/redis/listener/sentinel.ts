@@ -59,12 +59,12 @@ export class Sentinel {
       nodes.find(({ isSelf }) => isSelf) ??
       throwRedisError('TRYAGAIN this node is shutting down');
     if (this.#tryRemember(name, master)) this.#rememberOnSiblings(name, master);
-    // Clients try the sentinels in order, and the master is the one that they must be able to do without.
+    // The master comes last, because clients try the sentinels in order, and need them when the master has failed.
     const others = nodes.filter(({ isSelf }) => !isSelf).sort((a, b) => Number(a === master) - Number(b === master));
     return { name, master, others };
   }
 
-  /** Records the first master that is reported under a name. */
+  /** Records the master of a name that has none yet. Returns false if it has one, or if there are too many names. */
   #tryRemember(name: string, master: RedisNode): boolean {
     const hasRoom = this.#reportedMasters.has(name) || this.#reportedMasters.size < MASTER_NAMES_MAX;
     const isFirst = hasRoom && this.#reportedMasters.get(name) === undefined;
@@ -88,7 +88,7 @@ export class Sentinel {
       // This event makes ioredis reconnect, so it is sent only for a change.
       if (master.nodeId !== previous?.nodeId)
         await this.#publish('+switch-master', [name, host, port, master.host, master.port]);
-      // This one only makes node-redis ask again, which also removes a node that hangs from its list of sentinels.
+      // This event only makes node-redis ask again, which also removes a node that hangs from its list of sentinels.
       const replica = ['slave', `${host}:${port}`, host, port];
       await this.#publish(NEW_REPLICA_CHANNEL, [...replica, '@', name, master.host, master.port]);
     }

@@ -50,7 +50,7 @@ export interface SessionConnection extends PausableConnection, SubscriberConnect
 /** A command that waits for its user's fair share notices within this time that its connection has closed. */
 const PACING_MS_MAX = 1_000;
 
-/** A client may stop sending and still read its replies. After a longer wait, it is taken to have left. */
+/** A client that has stopped sending may still read replies, but is taken to have left if its command waits longer. */
 const HUNG_UP_WAIT_MS_MAX = 100;
 
 interface SessionDeps {
@@ -71,7 +71,7 @@ export class Session implements Subscriber {
   readonly id: number;
   readonly readBatcher: ReadBatcher;
   readonly transaction: RedisTransaction;
-  /** The client of the session's user. It changes only while no command is in flight. */
+  /** The user's in-process client of the store. It changes only while no command is in flight. */
   store: RedisStore;
   /** Keeps the requests to the state machine in order. */
   sequence: RequestSequence;
@@ -88,8 +88,8 @@ export class Session implements Subscriber {
    */
   hasFailedSelect = false;
   /**
-   * Ends the wait of a blocking command, and resolves once it has ended: with false if that had another cause, such as
-   * an element. Undefined unless the client is blocked.
+   * Ends the wait of a blocking command, and resolves once the wait has ended. The result is false if something else,
+   * such as a new element, ended it first. Undefined unless the client is blocked.
    */
   unblock: ((reason: 'timeout' | 'error') => Promise<boolean>) | undefined;
   /** The authenticated user, with permissions and quota. Undefined until the client has authenticated. */
@@ -137,7 +137,7 @@ export class Session implements Subscriber {
     return this.transaction.database ?? this.database;
   }
 
-  /** For `Caller.authorize`, so that no function is allocated per command. */
+  /** Returns what the first queued command requires. It is a field, so that `Caller.authorize` needs no new closure. */
   readonly permissionsOfNext = (queue: { permissions(database: number): readonly Permission[] }) =>
     queue.permissions(this.databaseOfNextCommand);
 

@@ -21,7 +21,7 @@ const DESCRIPTION = 'the read';
 const PART_SCAN = { linearizable: true, minRevision: 0, reverse: false, keysOnly: false, limit: 1, pageBytes: 0 };
 
 export class ShardReads {
-  /** The number of `read` calls that await a response. Each restricted user has its own instance. */
+  /** The number of `read` calls that await a response. Each restricted user has its own `ShardReads`. */
   pendingCount = 0;
   readonly #client: ClientDeps;
 

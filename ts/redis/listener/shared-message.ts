@@ -8,7 +8,7 @@ interface Receiver {
 
 /**
  * The body of a large pub/sub message, which the sockets of all its subscribers send from one buffer. Its memory is
- * charged once, to the first subscriber that has not received it yet. So it ends up with those that lag.
+ * charged once, to the first subscriber that has not received it yet. So lagging subscribers bear the charge.
  */
 export class SharedMessage {
   readonly bytes: Buffer;

@@ -2,8 +2,9 @@
 import { type Holder, Pool } from '../../base/pool.js';
 import type { PausableConnection } from './script-queue.js';
 
-/** Leaves most of a node's 64 read snapshots to scans. */
+/** The limit for all threads. It leaves most of the default `readSnapshotsMax` to scans. */
 const STREAMS_MAX = 24;
+const STREAMS_PER_THREAD_MIN = 2;
 /** Administrators count as one user, because the pool would otherwise let them take every slot. */
 const ADMINISTRATORS: Holder = { fairShare: {} };
 
@@ -13,7 +14,7 @@ export class StreamSlots {
   readonly #waiting = new Set<() => void>();
 
   constructor(threadCount = 1) {
-    this.#pool = new Pool(Math.max(2, Math.floor(STREAMS_MAX / threadCount)));
+    this.#pool = new Pool(Math.max(STREAMS_PER_THREAD_MIN, Math.floor(STREAMS_MAX / threadCount)));
   }
 
   /** Resolves with the function that frees the slot. If the connection closes first, it resolves without a slot. */
@@ -24,7 +25,7 @@ export class StreamSlots {
         this.#waiting.delete(tryTake);
         resolve(() => undefined);
       };
-      // The pause reports that the connection has closed. It lasts until the slot is freed.
+      // The connection starts no other command until the slot is freed. It calls `giveUp` if it closes before that.
       const resume = connection.pause(giveUp);
       const tryTake = (): void => {
         if (!this.#pool.tryTake(1, holder)) return;

@@ -3,6 +3,8 @@
 //
 // Each command keeps its own reply and its own errors, as in MULTI. Only a limit of the whole request would fail them
 // together, so only commands with little work and a bounded reply have the flag `combinable`.
+//
+// A SET without options can also be sent as an ordinary put of the client API: see `isPut` and `put`.
 import { KiB, LIMITS } from '../../base/limits.js';
 import type { PlainCommands } from '../client/request.js';
 import { storedKey } from '../proto/databases.js';
@@ -13,23 +15,33 @@ import { errorReply, lowerCaseArg, OK, type Reply } from './replies.js';
 import { RequestQueue } from './request-queue.js';
 import type { Session } from './session.js';
 
+/** The limit on the commands of one run. */
 const COMMANDS_MAX = 16;
+/** A command with more words or bytes is sent alone. */
 const WORDS_MAX = 8;
 const COMMAND_BYTES_MAX = 2 * KiB;
 /** The most commands whose reply can be a value of the maximum size. */
 const VALUE_REPLIES_MAX = Math.floor(LIMITS.redisBytesMax / LIMITS.valueBytesMax) - 1;
 
+/** `SET key value`, and `SET key value EX seconds`. */
+const SET_WORDS = 3;
+const SET_WITH_TTL_WORDS = 5;
+
 const isTtlOption = (word: Buffer | undefined): boolean => /^[ep]x(at)?$/.test(lowerCaseArg(word));
-const isSetWithOptions = (queue: RequestQueue): boolean => queue.command()?.name === 'set' && queue.wordCount() > 3;
+const isSetWithOptions = (queue: RequestQueue): boolean =>
+  queue.command()?.name === 'set' && queue.wordCount() > SET_WORDS;
 
 /** Returns the size class of the first queued command's reply, or undefined if it cannot be combined with others. */
 export function combinedReplyOf(queue: RequestQueue): RedisCommand['combinable'] {
   const wordCount = queue.wordCount();
   if (!queue.isPlain() || wordCount > WORDS_MAX || queue.wordBytes() > COMMAND_BYTES_MAX) return undefined;
   const { name, combinable, arity } = queue.command() as RedisCommand;
-  // With any other option, SET reads the old value.
-  if (name === 'set') return wordCount === 3 || (wordCount === 5 && isTtlOption(queue.args()[3])) ? 'short' : 'value';
-  // A further argument of a pop is its count.
+  // With any option other than a TTL, SET reads the old value.
+  if (name === 'set')
+    return wordCount === SET_WORDS || (wordCount === SET_WITH_TTL_WORDS && isTtlOption(queue.args()[SET_WORDS]))
+      ? 'short'
+      : 'value';
+  // A pop with an optional argument has a count, so its reply can hold many values.
   return combinable === 'value' && wordCount > Math.abs(arity) ? undefined : combinable;
 }
 
@@ -130,7 +142,7 @@ export class WriteRun implements CommandRun, PlainCommands {
  * Returns true if the first queued command is a SET that a put can replace. A put has no result to store and decode.
  */
 export function isPut(queue: RequestQueue): boolean {
-  const isSet = queue.command()?.name === 'set' && queue.wordCount() === 3;
+  const isSet = queue.command()?.name === 'set' && queue.wordCount() === SET_WORDS;
   return isSet && queue.isPlain() && queue.wordBytes() <= LIMITS.valueBytesMax;
 }
 

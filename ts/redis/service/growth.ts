@@ -3,8 +3,9 @@ import { COMMAND, COMMAND_FLAG, type DecodedCommand } from '../../proto/command-
 import { redisCommandSpec } from '../proto/commands.js';
 
 /**
- * Returns true for a Redis request that may run while the disks are full, because none of its commands is known to add
- * data. Only their execution shows what scripts and SORT write.
+ * Implements `KvFeatures.checksOwnGrowth`. Returns true for a Redis request that may be proposed while the disks are
+ * full, because none of its commands is known to add data. That includes scripts and SORT (`hasUndeclaredKeys`): only
+ * their execution shows what they write, so the state machine checks their growth.
  */
 export function checksOwnGrowth({ kind, flags, value }: DecodedCommand): boolean {
   if (kind !== COMMAND.redis) return false;

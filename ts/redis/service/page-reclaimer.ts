@@ -27,7 +27,7 @@ type PageReclaimerDeps = Pick<ServiceParts, 'tags' | 'turns' | 'stateMachine' | 
 
 /**
  * Sweeps each shard that this node leads, if it has pages and was written since its last sweep began. A sweep that
- * finds nothing writes nothing, so an idle shard can quiesce. The shards take turns, one step at a time, which bounds
+ * finds nothing writes nothing, so an idle shard can quiesce. The shards alternate, one step at a time, which bounds
  * the work of the node however many there are.
  */
 export class PageReclaimer implements ControlTurnTask {
