@@ -6,7 +6,7 @@
 //
 // This directory may import ts/threads, ts/kv, ts/doctor, ts/client and lower layers. Only the HTTP backends import
 // uWebSockets.js, node:http and ws. After this file, read listeners.ts, websocket/connection.ts (one WebSocket client),
-// http/api.ts (routes) and backends/backend.ts. threads/protocol.ts explains how listeners run on other threads.
+// http/api.ts and backends/backend.ts. threads/protocol.ts explains how listeners run on other threads.
 
 import { type Clock, type Random, systemClock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { sharedCounts } from '../../../ts/server/common/shared-counts.js';
-import { buildRoutes } from '../../../ts/server/http/api.js';
 import { describeApi } from '../../../ts/server/http/openapi.js';
+import { buildRoutes } from '../../../ts/server/http/routes.js';
 import { DEFAULT_SERVER_LIMITS } from '../../../ts/server/limits.js';
 import { httpJson } from '../../support/http.js';
 import { withServedNode } from '../../support/served-node.js';

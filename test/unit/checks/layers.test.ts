@@ -115,7 +115,7 @@ const FEATURE_IMPORTERS = {
     'ts/cli/transfer/collection-parts.ts',
     'ts/client/key-value-client.ts',
     'ts/kv/kv-node.ts',
-    'ts/server/http/api.ts',
+    'ts/server/http/routes.ts',
     'ts/server/listeners.ts',
     'ts/server/threads/main.ts',
   ],
@@ -126,7 +126,7 @@ const FEATURE_IMPORTERS = {
     'ts/client/key-value-client.ts',
     'ts/doctor/diagnose.ts',
     'ts/kv/kv-node.ts',
-    'ts/server/http/api.ts',
+    'ts/server/http/routes.ts',
     'ts/server/websocket/connection.ts',
   ],
 };

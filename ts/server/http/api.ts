@@ -1,18 +1,14 @@
 // The HTTP API, for curl and for languages without a client library. It is specified in docs/reference/http.md.
-// `buildRoutes` maps each path to its handler.
+// This file authenticates, limits and answers requests. routes.ts maps each path to its handler.
 
-import { backupStatus, changeBackup } from '../../backup/http.js';
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
-import { KiB, LIMITS, MiB } from '../../base/limits.js';
+import { KiB } from '../../base/limits.js';
 import { HTTP_CHANNEL } from '../../base/tracing.js';
 import { CallAbortController } from '../../client/abort.js';
 import { KeyValueClient, type KeyValueClientOptions } from '../../client/key-value-client.js';
 import { LocalTransport } from '../../client/local-transport.js';
 import type { Caller } from '../../kv/auth/access-control.js';
-import { type SlotKind, Slots } from '../../kv/auth/quota.js';
-import { USERS_REQUEST_BYTES_MAX } from '../../proto/users.js';
-import { getCollection } from '../../redis/http.js';
 import type { BackendRequest, BackendResponse } from '../backends/backend.js';
 import { UserClients } from '../common/user-clients.js';
 import type { ServerContext } from '../context.js';
@@ -20,29 +16,18 @@ import { parseCredentials } from '../credentials.js';
 import { DrainCounter } from '../drain-counter.js';
 import type { ListenerService, NodeView, Reports } from '../node-interface.js';
 import { sendCapacityOf } from '../pools.js';
-import { audited } from './audit.js';
 import { holdUnread, writeInPieces } from './backpressure.js';
 import { ConsoleFiles } from './console-files.js';
-import { deleteRange } from './delete-range.js';
-import { listEvents } from './events.js';
 import type { HttpContext, RouteHandler } from './exchange.js';
-import { getMany } from './get-many.js';
 import { IdempotentWriter, writerSelector } from './idempotent-writer.js';
-import { deleteKey, getKey, KEY_PATH, KEY_QUERY_PATH, postKey, putKey } from './key.js';
-import { acquireLock, LOCK_VALUE_BYTES_MAX, lockHolder, releaseLock, renewLock } from './lock.js';
-import { changeNodes, listNodes, safeToStop } from './nodes.js';
-import { openApi } from './openapi.js';
+import { KEY_PATH, KEY_QUERY_PATH } from './key.js';
 import { checkOrigin } from './origin.js';
 import { badRequest } from './parse.js';
 import { requiredHttpPermissions } from './permissions.js';
-import { health, metrics, ready, status, stopping, trend } from './probes.js';
+import { health, ready, stopping } from './probes.js';
 import { errorResponse, HttpProblem, type HttpResponse } from './problem.js';
-import { scan, scanPage } from './scan.js';
-import { changeShards, listShards } from './shards.js';
-import { createSnapshot, streamSnapshot } from './snapshot.js';
-import { transact } from './transact.js';
-import { changeUsers, listUsers, whoami } from './users.js';
-import { adaptErrorForEventSource, watch } from './watch.js';
+import { buildRoutes, type ConcurrencyLimit, REPEATABLE_HANDLERS, type Route } from './routes.js';
+import { adaptErrorForEventSource } from './watch.js';
 import { WatchEventEncoder } from './watch-events.js';
 
 export interface HttpStats {
@@ -52,43 +37,18 @@ export interface HttpStats {
   rejected: number;
 }
 
-/**
- * Limits the concurrent requests of one class. Long-lived downloads and watches are counted, so that they cannot take
- * the memory of short requests.
- */
-interface ConcurrencyLimit {
-  /** Follows a count in error messages, as in "32 watches are open". */
-  readonly description: string;
-  readonly slots: Slots;
-}
-
-interface Route {
-  /** By HTTP method. */
-  readonly handlers: ReadonlyMap<string, RouteHandler>;
-  /** With `memory`, each request is charged `REQUEST_OVERHEAD_BYTES`. Undefined if the route has no limit. */
-  readonly concurrency: ConcurrencyLimit | 'memory' | undefined;
-  /** Zero if the route ignores request bodies. */
-  readonly bodyBytesMax: number;
-}
-
 const LEADERLESS =
   'a shard that this request needs has no leader, and too many requests are already waiting; retry later';
-/** The limit on concurrent requests to /v1/users. */
-const USER_REQUESTS_MAX = 256;
-/** What a short request is charged in addition to its target and its body. */
+/** What a request to a route that is limited by `memory` is charged, in addition to its URL and its body. */
 const REQUEST_OVERHEAD_BYTES = KiB;
 /** The time for calls that outlast their request, such as the one that removes a waiter from a lock. */
 const CLEANUP_MS = 500;
-/** The limit on the body of a transaction or a read of several keys. */
-const JSON_BODY_BYTES_MAX = 4 * MiB;
-/** Only a small response may close its connection, because uWebSockets.js sends that one without backpressure. */
+/** Only a small response may close its connection, because uWebSockets.js then applies no backpressure. */
 const LAST_RESPONSE_BYTES_MAX = 16 * KiB;
 const NO_BODY = new Uint8Array(0);
 /** POST requests that read or wait. Like a GET, they end when their credentials are revoked. */
 const REVOCABLE_PATHS: ReadonlySet<string> = new Set(['/v1/get', '/v1/watch', '/v1/lock/acquire']);
 const METHODS_WITH_BODY: ReadonlySet<string> = new Set(['PUT', 'POST']);
-/** The handlers that honour an Idempotency-Key, and those that only read although their method is POST. */
-const REPEATABLE_HANDLERS = new Set<RouteHandler>([putKey, deleteKey, postKey, transact, getMany, watch]);
 
 /** The parts of the API that need a node. */
 interface Attachment {
@@ -154,7 +114,7 @@ export class HttpApi {
     const responded = hasTraceSubscribers ? this.#respondTraced(request, response) : this.#respond(request, response);
     void responded.then(this.#onResponded);
     if (request.isAuthenticated) return;
-    // A user may also send a request that is answered without authentication.
+    // These paths skip authentication, but valid credentials still exempt a request from the limits on anonymous ones.
     const isPublic = request.path === '/health' || request.path === '/ready' || this.#consoleFiles.has(request.path);
     if (isPublic) request.isAuthenticated = this.#hasValidCredentials(request);
   }
@@ -242,21 +202,13 @@ export class HttpApi {
     const route = this.#findRoute(request.path);
     const handler = route.handlers.get(request.method);
     if (handler === undefined) throw methodNotAllowed(request.method, route);
-    if (this.#attached === undefined || this.#isClosing) {
-      const state =
-        this.#attached === undefined ? 'this node is still recovering its data' : 'the server is shutting down';
-      throw new EraftError('ERAFT_UNAVAILABLE', `${state}; retry later or on another node`);
-    }
+    if (this.#attached === undefined) throw unavailable('this node is still recovering its data');
+    if (this.#isClosing) throw unavailable('the server is shutting down');
     const { service: node, clients, contexts, createContext } = this.#attached;
     if (request.path === '/ready' && this.isDraining) return stopping(node);
     if (request.path === '/ready') return ready(node, request.query); // readiness checks need no authentication
-    // If the credentials are revoked during the request, a read or watch is aborted. A write still gets its response.
-    const onRevoked =
-      isGet(request.method) || REVOCABLE_PATHS.has(request.path) ? () => response.destroy() : () => undefined;
-    const credentials = parseCredentials(request.header('authorization'), request.certificate);
-    const caller = node.access.authenticate({ protocol: 'http', socket: request, credentials, onRevoked });
-    if (EraftError.is(caller)) throw caller;
-    request.isAuthenticated = true;
+
+    const caller = authenticate(node, request, response);
     const kv = clients.of(caller);
     const use = contexts.get(kv) ?? { context: createContext(kv), requests: 0 };
     if (use.requests++ === 0) contexts.set(kv, use);
@@ -311,6 +263,18 @@ export class HttpApi {
   }
 }
 
+/** Identifies the caller, which must be closed later, and marks the request as authenticated. @throws EraftError */
+function authenticate(node: ListenerService, request: BackendRequest, response: BackendResponse): Caller {
+  // If the credentials are revoked during the request, a read or watch is aborted. A write still gets its response.
+  const onRevoked =
+    isGet(request.method) || REVOCABLE_PATHS.has(request.path) ? () => response.destroy() : () => undefined;
+  const credentials = parseCredentials(request.header('authorization'), request.certificate);
+  const caller = node.access.authenticate({ protocol: 'http', socket: request, credentials, onRevoked });
+  if (EraftError.is(caller)) throw caller;
+  request.isAuthenticated = true;
+  return caller;
+}
+
 /** Returns true for a write with an Idempotency-Key if the meta group has no leader, while some shard has one. */
 function waitsForMetaLeader(request: BackendRequest, node: NodeView): boolean {
   return (
@@ -319,61 +283,6 @@ function waitsForMetaLeader(request: BackendRequest, node: NodeView): boolean {
     !isGet(request.method) &&
     request.header('idempotency-key') !== ''
   );
-}
-
-export function buildRoutes({ limits, counts }: Pick<ServerContext, 'limits' | 'counts'>): ReadonlyMap<string, Route> {
-  const limit = (kind: SlotKind, max: number, description: string) => ({
-    slots: new Slots(kind, max, counts),
-    description,
-  });
-  const requests = 'memory';
-  const userRequests = limit('httpUserRequests', USER_REQUESTS_MAX, 'requests for the user table are in flight');
-  const downloads = limit('httpDownloads', limits.httpDownloadsMax, 'scans and snapshot downloads are in flight');
-  const watches = limit('httpWatches', limits.connectionsMax, 'watches are open');
-  // Waiters count towards their user's connection quota, and can block that user's renewals by filling it.
-  const lockWaiters = limit('httpLockWaiters', limits.connectionsMax, 'requests are waiting for locks');
-  const route = (
-    handlers: Record<string, RouteHandler>,
-    concurrency?: Route['concurrency'],
-    bodyBytesMax = 0,
-  ): Route => {
-    const byMethod = new Map(Object.entries(handlers));
-    const get = byMethod.get('GET');
-    if (get !== undefined && !byMethod.has('HEAD')) byMethod.set('HEAD', get);
-    return { handlers: byMethod, concurrency, bodyBytesMax };
-  };
-  const key = { GET: getKey, PUT: putKey, DELETE: deleteKey, POST: postKey };
-  const users = { GET: listUsers, POST: audited('users', changeUsers) };
-  const snapshot = { GET: audited('backup', streamSnapshot), POST: audited('snapshot', createSnapshot) };
-  return new Map([
-    [KEY_QUERY_PATH, route(key, requests, LIMITS.valueBytesMax)],
-    ['/v1/transact', route({ POST: transact }, requests, JSON_BODY_BYTES_MAX)],
-    ['/v1/users', route(users, userRequests, USERS_REQUEST_BYTES_MAX)],
-    ['/v1/whoami', route({ GET: whoami })],
-    ['/v1/scan', route({ GET: scan }, downloads)],
-    ['/v1/scan/page', route({ GET: scanPage }, downloads)],
-    ['/v1/collection', route({ GET: getCollection }, downloads)],
-    ['/v1/get', route({ POST: getMany }, requests, JSON_BODY_BYTES_MAX)],
-    ['/v1/range', route({ DELETE: deleteRange }, requests)],
-    ['/v1/lock', route({ GET: lockHolder }, requests)],
-    ['/v1/lock/acquire', route({ POST: acquireLock }, lockWaiters, LOCK_VALUE_BYTES_MAX)],
-    ['/v1/lock/renew', route({ POST: renewLock }, requests)],
-    ['/v1/lock/release', route({ POST: releaseLock }, requests)],
-    ['/v1/watch', route({ GET: watch, POST: watch }, watches, LIMITS.valueBytesMax)],
-    ['/v1/snapshot', route(snapshot, downloads)],
-    ['/v1/cluster/backup', route({ GET: backupStatus, POST: audited('backup', changeBackup) }, requests)],
-    ['/v1/cluster/nodes', route({ GET: listNodes, POST: audited('nodes', changeNodes) }, requests)],
-    ['/v1/cluster/shards', route({ GET: listShards, POST: audited('shards', changeShards) }, requests)],
-    ['/v1/cluster/safe-to-stop', route({ GET: safeToStop }, requests)],
-    ['/v1/trend', route({ GET: trend }, requests)],
-    ['/v1/events', route({ GET: listEvents }, requests)],
-    ['/v1/status', route({ GET: status })],
-    ['/v1/openapi.json', route({ GET: openApi }, requests)],
-    // `#dispatch` answers these two before authentication. Their routes say which methods they allow.
-    ['/health', route({ GET: (_, { service }) => health(service) })],
-    ['/ready', route({ GET: ({ request }, { service }) => ready(service, request.query) })],
-    ['/metrics', route({ GET: metrics })],
-  ]);
 }
 
 /**
@@ -401,7 +310,7 @@ async function withSlot(
   }
 }
 
-/** A write must not ignore the header, because its sender relies on a retry being safe. A read may. */
+/** A write must not ignore an Idempotency-Key, because its sender relies on a retry being safe. A read may. */
 function rejectUnsupportedIdempotencyKey(request: BackendRequest, handler: RouteHandler): void {
   if (isGet(request.method) || REPEATABLE_HANDLERS.has(handler) || request.header('idempotency-key') === '') return;
   throw badRequest(`${request.method} ${request.path} does not support Idempotency-Key; remove that header`);
@@ -409,6 +318,10 @@ function rejectUnsupportedIdempotencyKey(request: BackendRequest, handler: Route
 
 function isGet(method: string): boolean {
   return method === 'GET' || method === 'HEAD';
+}
+
+function unavailable(reason: string): EraftError {
+  return new EraftError('ERAFT_UNAVAILABLE', `${reason}; retry later or on another node`);
 }
 
 function methodNotAllowed(method: string, { handlers }: Route): HttpProblem {
