@@ -8,7 +8,7 @@ import { type MemoryShares, memoryShares, SIMULATED_MEMORY_BYTES, shareOfThread 
 import { descriptorShares, openFilesLimit } from '../base/process-limits.js';
 
 /** Large enough for a URL with the longest key of the store, percent-encoded, in addition to ordinary headers. */
-export const HEADER_BYTES_MAX = 32 * 1024;
+export const HEADER_BYTES_MAX = 32 * KiB;
 
 /**
  * WebSocket clients are pinged, and disconnected after being silent for this long. uWebSockets.js requires a multiple
@@ -19,18 +19,26 @@ export const IDLE_SECONDS = 60;
 /** While a pool is full, a client that holds a part of it must send or read `bytes` in each period. */
 export const MINIMUM_RATE = { bytes: 128 * KiB, periodMs: 2_000 } as const;
 
+/** An HTTP client must be fast enough to transfer all that it holds within this many periods of `MINIMUM_RATE`. */
+const HOLD_PERIODS_MAX = 4;
+
 /**
- * Returns the progress per period that lets an HTTP client keep `heldBytes`. A fixed rate would allow it for minutes.
+ * Returns the bytes that an HTTP client must transfer per period to keep `heldBytes` of a full pool. At `MINIMUM_RATE`
+ * alone, it could keep a large body or response for minutes.
  */
 export function progressToKeep(heldBytes: number): number {
-  return Math.max(MINIMUM_RATE.bytes, Math.ceil(heldBytes / 4));
+  return Math.max(MINIMUM_RATE.bytes, Math.ceil(heldBytes / HOLD_PERIODS_MAX));
 }
 
 /** The queue of connections that a listener has not accepted yet. Linux lowers it to `net.core.somaxconn`. */
 export const LISTEN_BACKLOG = 16_384;
 
-function defaultLimits(shares: MemoryShares, connectionsMax = 16_384) {
-  const redisConnectionsMax = Math.max(10_000, connectionsMax);
+const DEFAULT_CONNECTIONS_MAX = 16_384;
+/** The default of `maxclients` in Redis. */
+const REDIS_MAXCLIENTS = 10_000;
+
+function defaultLimits(shares: MemoryShares, connectionsMax = DEFAULT_CONNECTIONS_MAX) {
+  const redisConnectionsMax = Math.max(REDIS_MAXCLIENTS, connectionsMax);
   return {
     /** The limit on WebSocket connections. Further upgrade requests get HTTP 503. */
     connectionsMax,
@@ -47,8 +55,8 @@ function defaultLimits(shares: MemoryShares, connectionsMax = 16_384) {
      * on a Redis connection that requires it.
      */
     handshakeMs: 5_000,
-    /** The limit on one connection's unanswered frames, excluding watches: four times `LIMITS.sessionWindow`. */
-    framesInFlightMax: 1_024,
+    /** The limit on one connection's unanswered frames, excluding watches. */
+    framesInFlightMax: 4 * LIMITS.sessionWindow,
     /** The limit on one connection's watches. */
     watchesMax: 16_384,
     // The capacities of the pools. `MEMORY_SHARES` says what each holds.
@@ -107,6 +115,8 @@ export const DEFAULT_SERVER_LIMITS = resolveServerLimits(SIMULATED_MEMORY_BYTES)
 
 /** With two ports, each may use this fraction of the descriptors, so that it cannot take all from the other. */
 const PORT_FRACTION_MAX = 0.8;
+/** WebSocket clients may use this fraction of their port's sockets. The rest remains for HTTP health checks. */
+const WEBSOCKET_FRACTION_MAX = 0.9;
 /** The default of `connectionsMax` is lowered without a warning, as long as this many connections remain. */
 const EXPECTED_CONNECTIONS = 10_000;
 
@@ -114,15 +124,14 @@ const EXPECTED_CONNECTIONS = 10_000;
 export function fitToDescriptors(limits: ServerLimits, hasRedisPort: boolean, logger: Logger): ServerLimits {
   const { clients } = descriptorShares();
   const perPort = Math.floor(clients * (hasRedisPort ? PORT_FRACTION_MAX : 1));
-  const isDefault = limits.connectionsMax === DEFAULT_SERVER_LIMITS.connectionsMax;
+  const isDefault = limits.connectionsMax === DEFAULT_CONNECTIONS_MAX;
   if (perPort < (isDefault ? EXPECTED_CONNECTIONS : limits.connectionsMax))
     logger.warn(
       `the limit of ${openFilesLimit()} open files allows only ${perPort} connections per port; raise ulimit -n`,
     );
   return {
     ...limits,
-    // WebSocket clients must leave some sockets for HTTP health checks.
-    connectionsMax: Math.min(limits.connectionsMax, Math.floor(perPort * 0.9)),
+    connectionsMax: Math.min(limits.connectionsMax, Math.floor(perPort * WEBSOCKET_FRACTION_MAX)),
     socketsMax: Math.min(limits.socketsMax, perPort),
     redisConnectionsMax: Math.min(limits.redisConnectionsMax, perPort),
     socketsTotalMax: Math.min(limits.socketsTotalMax, clients),

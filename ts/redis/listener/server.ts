@@ -15,7 +15,7 @@ import { Slots } from '../../kv/auth/quota.js';
 import type { BatchReader } from '../../kv/reads/plain-reads.js';
 import type { CostBudgets } from '../../proto/cost-budgets.js';
 import type { SocketCount } from '../../server/common/shared-counts.js';
-import { UserClients } from '../../server/common/user-clients.js';
+import { CLOSE_AT_ONCE_MS, UserClients } from '../../server/common/user-clients.js';
 import type { TlsAcceptor } from '../../tls/acceptor.js';
 import { limitTlsRecords } from '../../tls/record-limits.js';
 import type { TlsContext } from '../../tls/tls.js';
@@ -127,8 +127,7 @@ export class RedisServer {
     const accept = (socket: Socket): void => this.#accept(socket);
     const tlsAcceptor = this.#options.tls?.createAcceptor({
       accepts: 'clients',
-      // At most a quarter of the connections may be in the TLS handshake.
-      pendingMax: sockets.maxPerThread / 4,
+      pendingMax: sockets.tlsHandshakesMaxPerThread,
       onAccepted: accept,
       encodeRejection: (reason) => `-ERR ERAFT_TLS: ${reason}\r\n`,
     });
@@ -236,7 +235,7 @@ export class RedisServer {
     drainTimer.cancel();
     this.#attached?.isolation.stop();
     await this.#attached?.stores.closeAll();
-    await this.#attached?.store.close({ timeoutMs: 1 });
+    await this.#attached?.store.close({ timeoutMs: CLOSE_AT_ONCE_MS });
   }
 
   /**

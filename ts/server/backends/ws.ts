@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { createServer, IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import { type AddressInfo, createServer as createTcpServer, type Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
-import { type WebSocket, WebSocketServer } from 'ws';
+import { WebSocketServer } from 'ws';
 import type { Logger } from '../../base/logger.js';
 import { clearInterval, setImmediate, setInterval } from '../../base/timers.js';
 import { encodeTlsRejection } from '../../proto/http-error.js';
@@ -16,9 +16,9 @@ import { BodyCollector } from './body.js';
 import { bindIfShared, listenError } from './listen.js';
 import { TurnBudget } from './turn-budget.js';
 import { UnauthenticatedSockets } from './unauthenticated-sockets.js';
+import { WsConnection } from './ws-connection.js';
 import { WsBackendRequest, WsBackendResponse } from './ws-http.js';
 import { PacedInput } from './ws-input.js';
-import { WsConnection } from './ws-connection.js';
 
 const HEADER_TIMEOUT_MS = 10_000;
 /** The interval at which node:http checks for requests that have timed out. */
@@ -132,8 +132,7 @@ class WsBackend implements HttpBackend {
     this.#http.emit('listening'); // starts the timer that enforces the request timeouts
     const tlsAcceptor = this.#options.tls?.createAcceptor({
       accepts: 'clients',
-      // At most a quarter of the connections may be in the TLS handshake.
-      pendingMax: this.#options.sockets.maxPerThread / 4,
+      pendingMax: this.#options.sockets.tlsHandshakesMaxPerThread,
       onAccepted: (socket) => this.#serveHttp(socket),
       encodeRejection: (reason) => formatRejection({ status: 403, body: encodeTlsRejection(reason) }),
     });

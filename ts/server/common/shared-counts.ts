@@ -4,7 +4,7 @@ import { SLOT_KINDS } from '../../kv/auth/quota.js';
 
 const NAMES = [
   ...SLOT_KINDS,
-  /** The TCP connections of both ports, and then those of each. */
+  /** The TCP connections of both ports together. The next two counts are those of each port. */
   'sockets',
   'httpSockets',
   'redisSockets',
@@ -25,6 +25,9 @@ export const sharedCounts = (memory?: SharedArrayBuffer) => sharedNumbers(NAMES,
 
 export type SharedCounts = ReturnType<typeof sharedCounts>;
 
+/** At most this fraction of a port's connections may be in the TLS handshake. */
+const HANDSHAKING_FRACTION = 0.25;
+
 /** Counts the TCP connections of one port, including idle ones and those in their TLS handshake. */
 export class SocketCount {
   readonly threadCount: number;
@@ -42,6 +45,10 @@ export class SocketCount {
     this.#total = counts.sockets;
     this.#portMax = portMax;
     this.#totalMax = limits.socketsTotalMax;
+  }
+
+  get tlsHandshakesMaxPerThread(): number {
+    return HANDSHAKING_FRACTION * this.maxPerThread;
   }
 
   /** Counts a new socket even if it exceeds a limit, and returns false then. */

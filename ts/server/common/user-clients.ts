@@ -3,12 +3,17 @@
 import { CALL_DEFAULTS, type KeyValueClient, type KeyValueClientOptions } from '../../client/key-value-client.js';
 import type { Caller } from '../../kv/auth/access-control.js';
 
-/** The work of a batch is charged only afterwards, so this limits how much of it a user can put ahead of others. */
+/**
+ * The limit on a restricted user's batches in flight to a shard, for all threads. A batch is charged only after it has
+ * run, so this limits the work that the user can put ahead of other users.
+ */
 const RESTRICTED_BATCHES_MAX = 4;
-/** A client without connections is kept up to this number, because a new one must register sessions with the shards. */
+/** Unused clients stay open until there are this many clients, because a new client must register its sessions. */
 const KEPT_MAX = 256;
 /** The estimated memory of a small queued command. */
 const COMMAND_BYTES = 512;
+/** The shortest timeout that `KeyValueClient.close` accepts. */
+export const CLOSE_AT_ONCE_MS = 1;
 
 type Open<Client> = (options: Partial<KeyValueClientOptions>, user: string | undefined) => Client;
 
@@ -21,7 +26,7 @@ export class UserClients<Client extends KeyValueClient> {
   readonly #byUser = new Map<string | undefined, Client>();
 
   /**
-   * @param memoryBytes - The listener's memory for requests. A queue has room for all that it admits during an outage.
+   * @param memoryBytes - The listener's memory for requests. A client's queue can hold that much during an outage.
    * @param inUse - Returns the clients that connections or requests are using, and that must therefore stay open.
    */
   constructor(open: Open<Client>, memoryBytes: number, threadCount: number, inUse: () => readonly Client[]) {
@@ -57,7 +62,7 @@ export class UserClients<Client extends KeyValueClient> {
    * Call this once the connections have closed. Commands that are unfinished after `timeoutMs` are discarded. They
    * would otherwise be sent again when the quorum returns, long after their senders have repeated them on another node.
    */
-  async closeAll(timeoutMs = 1): Promise<void> {
+  async closeAll(timeoutMs = CLOSE_AT_ONCE_MS): Promise<void> {
     const clients = [...this.#byUser.values()];
     this.#byUser.clear();
     await Promise.all(clients.map((client) => client.close({ timeoutMs })));
@@ -68,7 +73,7 @@ export class UserClients<Client extends KeyValueClient> {
     for (const [user, client] of this.#byUser) {
       if (user === undefined || inUse.has(client)) continue;
       this.#byUser.delete(user);
-      void client.close({ timeoutMs: 1 });
+      void client.close({ timeoutMs: CLOSE_AT_ONCE_MS });
     }
   }
 }

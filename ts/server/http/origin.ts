@@ -5,6 +5,9 @@
 import { isIP } from 'node:net';
 import type { BackendRequest } from '../backends/backend.js';
 
+/** An error message quotes at most this much of a header. */
+const QUOTED_LENGTH_MAX = 100;
+
 /** `header(name)` returns an empty string if the request has no such header. */
 type RequestHeaders = Pick<BackendRequest, 'header'>;
 
@@ -24,7 +27,7 @@ export function checkOrigin(
   if (origin !== '' && !isOwnConsole(request, origin, advertisedAddress)) {
     const advice =
       'open the web console by the IP address or advertised name of this node, or over HTTPS. A proxy must forward the Host header, including its port';
-    return `cross-origin requests are not allowed (Origin: ${origin.slice(0, 100)}); ${advice}`;
+    return `cross-origin requests are not allowed (Origin: ${origin.slice(0, QUOTED_LENGTH_MAX)}); ${advice}`;
   }
   // Requests for images, scripts and iframes have no Origin header, so check Sec-Fetch-Site. The suffix `-site` matches
   // its values `cross-site` and `same-site`, which both mean another origin. Following a link (destination `document`)
@@ -35,7 +38,7 @@ export function checkOrigin(
   if (/^(?:127\.0\.0\.1|localhost):\d+$/.test(host)) return undefined; // the usual hosts need no parsing
   const name = hostName(host);
   if (!isLoopbackOnly || name === '' || isLocalhostOrIp(name)) return undefined;
-  return `this server listens only on loopback and does not accept the host name ${name.slice(0, 100)}; use localhost or 127.0.0.1`;
+  return `this server listens only on loopback and does not accept the host name ${name.slice(0, QUOTED_LENGTH_MAX)}; use localhost or 127.0.0.1`;
 }
 
 // SAFETY: decides which web pages may send requests.

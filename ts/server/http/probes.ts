@@ -4,7 +4,7 @@
 import type { NodeView } from '../node-interface.js';
 import type { Exchange, HttpContext } from './exchange.js';
 import { Query } from './parse.js';
-import { type HttpResponse, jsonResponse, textResponse } from './problem.js';
+import { type HttpResponse, jsonResponse, RETRY_AFTER_SECONDS, textResponse } from './problem.js';
 
 /**
  * The liveness probe. A node is unhealthy only if it has stopped after a fatal error. `node` is undefined while the
@@ -23,13 +23,13 @@ export function ready(node: NodeView, query: string): HttpResponse {
   const isStrict = !['false', '0', null].includes(new URLSearchParams(query).get('strict'));
   const reason = node.notReadyReason ?? (isStrict ? node.notReplicatingReason : undefined);
   const body = { ready: reason === undefined, role, leader: leader?.id ?? null, reason };
-  return body.ready ? jsonResponse(200, body) : jsonResponse(503, body, { 'Retry-After': '1' });
+  return body.ready ? jsonResponse(200, body) : jsonResponse(503, body, { 'Retry-After': RETRY_AFTER_SECONDS });
 }
 
 /** The response to every readiness probe during the drain period. */
 export function stopping({ role, leader }: NodeView): HttpResponse {
   const body = { ready: false, role, leader: leader?.id ?? null, reason: 'this node is stopping' };
-  return jsonResponse(503, body, { 'Retry-After': '1' });
+  return jsonResponse(503, body, { 'Retry-After': RETRY_AFTER_SECONDS });
 }
 
 export async function metrics(_: Exchange, { reports }: HttpContext): Promise<HttpResponse> {

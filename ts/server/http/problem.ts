@@ -1,5 +1,5 @@
-// Converts errors to HTTP responses: a status, and a JSON body that always contains `code` and `outcome`. The outcome
-// is null if there is no write to report on.
+// Builds HTTP responses. An error response has a JSON body that always contains `code` and `outcome`. The outcome is
+// null if there is no write to report on.
 import { EraftError, type ErrorCode, errorMessage, type Outcome } from '../../base/errors.js';
 import type { ResponseHeaders } from '../backends/backend.js';
 
@@ -102,7 +102,7 @@ const STATUS_BY_CODE: Readonly<Record<ErrorCode, number>> = {
   ERAFT_CANNOT_APPLY: 503,
 };
 
-const RETRY_AFTER_SECONDS = '1';
+export const RETRY_AFTER_SECONDS = '1';
 
 /**
  * Returns the response for an error.

@@ -1,6 +1,6 @@
 // GET /v1/scan: streams a key range as NDJSON, one entry per line, fetching pages as fast as the client reads them.
 // GET /v1/scan/page: returns one page of a key range, with a cursor for the next one.
-import { MiB } from '../../base/limits.js';
+import { KiB, MiB } from '../../base/limits.js';
 import type { ScanOptions } from '../../client/key-value.js';
 import { BOUNDS } from '../../client/range.js';
 import { type Exchange, type HttpContext, parseReadOptions, READ_PARAMETERS, sendHeadersOnly } from './exchange.js';
@@ -9,14 +9,14 @@ import { errorResponse, type HttpResponse, jsonResponse } from './problem.js';
 import { jsonEntry } from './writes.js';
 
 const PARAMETERS = [...BOUNDS, 'reverse', 'limit', 'keysOnly', ...READ_PARAMETERS];
-/** The number of entries in a response of /v1/scan/page. */
+/** The number of entries in a response of /v1/scan/page or /v1/collection. */
 export const PAGE_LIMIT = { default: 100, max: 1_000 };
-/** Such a response also ends at this size of keys and values, but has at least one entry. */
+/** A response of /v1/scan/page also ends at this size of keys and values, but has at least one entry. */
 const PAGE_BYTES = 1 * MiB;
-/** The cursor of a page of the elements of a collection. */
+/** The cursor of /v1/collection, which pages through a Redis collection (ts/redis/http.ts). */
 export const ELEMENT_CURSOR_PATTERN = /^[0-9]{1,20}(-[0-9]{1,20})?$/;
 /** Lines are sent in chunks of about this size. */
-const CHUNK_CHARS = 64 * 1024;
+const CHUNK_CHARS = 64 * KiB;
 const HEADERS = { 'Content-Type': 'application/x-ndjson' };
 
 /**

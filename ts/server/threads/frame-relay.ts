@@ -7,10 +7,11 @@ import type { Requester } from '../../kv/requester.js';
 import { encodeError } from '../../proto/connection-frames.js';
 import { FRAME, readFrameHeader } from '../../proto/frame.js';
 import type { ThreadLink } from '../../threads/link.js';
+import { DEFAULT_SERVER_LIMITS } from '../limits.js';
 import { END_OF_CONNECTION, type ListenerThreadData, type RaftThreadMethods, SEND_CAPACITIES } from './protocol.js';
 
-/** Room for each of the connections that a server allows by default to open and to make a call. */
-const UNREAD_CALLS_MAX = 65_536;
+/** The limit on unread messages: two for each socket that a server allows by default, to open and to make a call. */
+const UNREAD_MESSAGES_MAX = 2 * DEFAULT_SERVER_LIMITS.socketsMax;
 
 interface Connection {
   readonly id: number;
@@ -44,7 +45,7 @@ export class FrameRelay {
   get isBacklogged(): boolean {
     const { bytesInFlightTotalMax, redisBytesTotalMax } = this.#data.limits;
     const { unreadBytes, unreadMessages } = this.#link;
-    return unreadBytes >= bytesInFlightTotalMax + redisBytesTotalMax || unreadMessages >= UNREAD_CALLS_MAX;
+    return unreadBytes >= bytesInFlightTotalMax + redisBytesTotalMax || unreadMessages >= UNREAD_MESSAGES_MAX;
   }
 
   send(frame: Uint8Array, requester: Requester): void {
@@ -76,11 +77,11 @@ export class FrameRelay {
     if (connection !== undefined && this.#byId.has(connectionId)) this.#reportCapacity(connection);
   }
 
-  /** Called after each batch of responses. */
+  /** Shows the Raft thread what this thread's pool of responses can accept. Called after each batch of responses. */
   publishPoolCapacity(): void {
     const index = SEND_CAPACITIES.indexOf(this.#poolCapacity());
     const previousIndex = Atomics.exchange(this.#data.sendCapacity, 0, index);
-    const hasGrown = index < previousIndex;
+    const hasGrown = index < previousIndex; // `SEND_CAPACITIES` begins with the largest
     if (hasGrown) this.#link.notifyLatest('resume', 'resumeReads');
   }
 
