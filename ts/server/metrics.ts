@@ -50,6 +50,7 @@ export function renderMetrics(
   writeRequests(out, metrics);
   writeRejections(out, countRejections(metrics, listeners));
   writeStorage(out, metrics);
+  writeStorageEngine(out, metrics.storage);
   writeServer(out, listeners);
   writeMemory(out, metrics.memoryBudgetBytes, [...metrics.pools, ...pools]);
   const evictions = pools.map((pool): Sample => [{ pool: pool.name }, pool.evictions]);
@@ -262,7 +263,9 @@ function writeStorage(out: Exposition, metrics: MetricsSnapshot): void {
   const syncPendingHelp = 'Time that the current WAL sync has been running, or 0 if none is in progress';
   out.gauge('eraft_log_sync_pending_seconds', syncPendingHelp, metrics.syncPendingSeconds);
   out.histogram('eraft_log_sync_duration_seconds', 'Duration of WAL syncs', syncDurationBuckets(metrics.storage));
-  const { storage } = metrics;
+}
+
+function writeStorageEngine(out: Exposition, storage: StorageStats | undefined): void {
   out.gauge('eraft_log_segments', 'WAL segment files', storage?.logSegments);
   out.gauge('eraft_store_memtable_bytes', 'Memory used by RocksDB memtables', storage?.storeMemtableBytes);
   out.gauge('eraft_store_cache_bytes', 'Memory used by the RocksDB block cache', storage?.storeCacheBytes);

@@ -60,7 +60,7 @@ export type RouteHandler = (
   context: HttpContext,
 ) => Promise<HttpResponse | undefined> | HttpResponse;
 
-/** Returns the `timeout` query parameter of a request with several steps, each of which otherwise has the default. */
+/** Returns the `timeout` query parameter, if any. Without it, each step of a request has its own default timeout. */
 export function explicitTimeoutMs(query: Query): number | undefined {
   return query.integer('timeout', 1, HTTP_TIMEOUT_MS_MAX);
 }

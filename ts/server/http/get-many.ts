@@ -1,9 +1,9 @@
 // POST /v1/get: reads several keys at one point in time.
 import { LIMITS } from '../../base/limits.js';
 import { type Exchange, type HttpContext, parseReadOptions, READ_PARAMETERS } from './exchange.js';
+import { jsonEntry } from './json-entry.js';
 import { badRequest, parseJson, parseObject, Query, requireJsonBytes } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
-import { jsonEntry } from './writes.js';
 
 export async function getMany(exchange: Exchange, { kv }: HttpContext): Promise<HttpResponse> {
   const options = parseReadOptions(new Query(exchange.request.query, READ_PARAMETERS), exchange.signal);

@@ -124,10 +124,11 @@ export class IdempotentWriter {
       const frame = encodeTransaction(request, write, this.#limits, isSplit ? COMMAND_FLAG.crossShard : 0);
       const message = { frame, kind: FRAME.write, group: META_GROUP, timeoutMs: deadline - this.#clock.now() };
       const batch = await requestAsClient(this.#service, message, FRAME.writeReply, decodeResultBatch, request.caller);
-      assertKeyAccepted(batch.status, this.#limits);
+      throwIfKeyRejected(batch.status, this.#limits);
       const [result] = batch.results;
       if (batch.status === BATCH_STATUS.applied && result !== undefined && rejectionOf(result) !== 'retryLater')
         return { result, revision: batch.firstRevision };
+      // The store has split, although this node did not know it yet.
       isSplit ||= batch.status === BATCH_STATUS.wrongShard;
     } while (this.#clock.now() < deadline);
     throw new EraftError(
@@ -137,7 +138,7 @@ export class IdempotentWriter {
   }
 }
 
-function assertKeyAccepted(batchStatus: number, { idempotencyBytesMax, idempotencyRetentionMs }: TableLimits): void {
+function throwIfKeyRejected(batchStatus: number, { idempotencyBytesMax, idempotencyRetentionMs }: TableLimits): void {
   if (batchStatus === BATCH_STATUS.idempotencyKeyReused) {
     const message = 'this Idempotency-Key was used for a different request, so nothing was written; use a new key';
     throw new HttpProblem(422, 'IDEMPOTENCY_KEY_REUSED', 'not-applied', message);
@@ -157,8 +158,9 @@ function encodeTransaction(request: IdempotentRequest, write: HttpWrite, limits:
   ];
   const content = parts.flatMap((part) => [`${part.kind} ${part.flags} ${operandOf(part) ?? 0}`, part.key, part.value]);
   const hashes = [[request.user], [request.key], [request.endpoint, ...content]].map(hashOf);
-  const value = Buffer.concat(hashes, 3 * HASH_BYTES + 8);
-  value.writeBigUInt64LE(BigInt(limits.idempotencyBytesMax), 3 * HASH_BYTES);
+  const sizeOffset = hashes.length * HASH_BYTES;
+  const value = Buffer.concat(hashes, sizeOffset + BigUint64Array.BYTES_PER_ELEMENT);
+  value.writeBigUInt64LE(BigInt(limits.idempotencyBytesMax), sizeOffset);
   const transact = createCommand(COMMAND.transact, EMPTY, value, { retentionMs: limits.idempotencyRetentionMs }, flags);
   return encodeCommands(META_GROUP, [{ ...transact, parts: parts.length }, ...parts]);
 }
@@ -182,6 +184,7 @@ function decodeWriteResult({ result, revision }: Applied, write: HttpWrite): Htt
   const kinds = write.operations.map((operation) => operationCommand(operation).kind);
   const results = operationResultsOf(kinds, result.operations);
   if (write.returnsResults) return { ok: true, revision, results };
+  // Like `keyValueWriter`, report the new length of a single append, and the new value of a single increment.
   const [first] = results;
   const isSingle = results.length === 1 && write.when.length === 0 && kinds[0] !== COMMAND.delete;
   return { ok: true, revision, ...(isSingle && first) };

@@ -15,11 +15,11 @@ const INCREMENT_BOUNDS = ['min', 'max'];
 const NUMBER_BYTES_MAX = 1_024;
 
 /**
- * Returns the key from the path or query, and the other parameters. Also sheds load.
+ * Checks that the request is valid and may proceed. Returns the key from its path or query, and the other parameters.
  *
  * @throws ERAFT_BAD_REQUEST; ERAFT_OVERLOADED if the server is busy and the key's shard has no leader.
  */
-function parseKeyAndQuery(exchange: Exchange, allowedParameters: readonly string[]): { key: Uint8Array; query: Query } {
+function admitKeyRequest(exchange: Exchange, allowedParameters: readonly string[]): { key: Uint8Array; query: Query } {
   const { request } = exchange;
   const pathKey =
     request.path === KEY_QUERY_PATH ? undefined : percentDecode(request.path.slice(KEY_PATH.length), 'key');
@@ -32,7 +32,7 @@ function parseKeyAndQuery(exchange: Exchange, allowedParameters: readonly string
 
 export async function getKey(exchange: Exchange, { kv }: HttpContext): Promise<HttpResponse> {
   const { request, signal } = exchange;
-  const { key, query } = parseKeyAndQuery(exchange, READ_PARAMETERS);
+  const { key, query } = admitKeyRequest(exchange, READ_PARAMETERS);
   const entry = await kv.getEntry(key, parseReadOptions(query, signal));
   if (entry === undefined) throw new HttpProblem(404, 'KEY_NOT_FOUND', /* outcome */ null, 'key not found');
   const headers: Record<string, string> = {
@@ -50,18 +50,18 @@ export async function getKey(exchange: Exchange, { kv }: HttpContext): Promise<H
 }
 
 export function putKey(exchange: Exchange, context: HttpContext): Promise<HttpResponse> {
-  const { key, query } = parseKeyAndQuery(exchange, ['ttlMs', 'keepTtl', 'timeout']);
+  const { key, query } = admitKeyRequest(exchange, ['ttlMs', 'keepTtl', 'timeout']);
   const operations = [{ put: key, value: exchange.body, ttlMs: parseTtl(query), keepTtl: query.flag('keepTtl') }];
   return write(exchange, context, query, { operations, when: parseConditions(exchange, key) });
 }
 
 export function deleteKey(exchange: Exchange, context: HttpContext): Promise<HttpResponse> {
-  const { key, query } = parseKeyAndQuery(exchange, ['timeout']);
+  const { key, query } = admitKeyRequest(exchange, ['timeout']);
   return write(exchange, context, query, { operations: [{ delete: key }], when: parseConditions(exchange, key) });
 }
 
 export async function postKey(exchange: Exchange, context: HttpContext): Promise<HttpResponse> {
-  const { key, query } = parseKeyAndQuery(exchange, ['op', 'ttlMs', 'timeout', ...INCREMENT_BOUNDS]);
+  const { key, query } = admitKeyRequest(exchange, ['op', 'ttlMs', 'timeout', ...INCREMENT_BOUNDS]);
   if (query.text('op') !== 'increment' && INCREMENT_BOUNDS.some((name) => query.text(name) !== undefined))
     throw badRequest('only increment accepts min and max');
   if (parseConditions(exchange, key).length > 0)

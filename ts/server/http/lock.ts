@@ -39,7 +39,7 @@ export const LOCK_ID_PATTERN = /^([0-9a-f]{32})-([1-9][0-9]{3,9})$/;
 const locksOf = (kv: KeyValueClient): LockClient => KeyValueClient.extensionOf(kv).locks;
 
 export async function acquireLock(exchange: Exchange, { kv, closing }: HttpContext): Promise<HttpResponse> {
-  const { name, query } = parseNameAndQuery(exchange, ['ttlMs', 'wait', 'timeout']);
+  const { name, query } = admitLockRequest(exchange, ['ttlMs', 'wait', 'timeout']);
   rejectConditionHeaders(exchange.request);
   const abort = new AbortController();
   const options = {
@@ -65,24 +65,24 @@ export async function acquireLock(exchange: Exchange, { kv, closing }: HttpConte
 }
 
 export async function renewLock(exchange: Exchange, { kv }: HttpContext): Promise<HttpResponse> {
-  const { name, query } = parseNameAndQuery(exchange, ['id', 'timeout']);
+  const { name, query } = admitLockRequest(exchange, ['id', 'timeout']);
   return jsonResponse(200, await locksOf(kv).renewDetached(parseLock(name, query), requestTimeoutMs(query)));
 }
 
 export async function releaseLock(exchange: Exchange, { kv }: HttpContext): Promise<HttpResponse> {
-  const { name, query } = parseNameAndQuery(exchange, ['id', 'timeout']);
+  const { name, query } = admitLockRequest(exchange, ['id', 'timeout']);
   const released = await locksOf(kv).releaseDetached(parseLock(name, query), requestTimeoutMs(query));
   return jsonResponse(200, { released });
 }
 
 export async function lockHolder(exchange: Exchange, { kv }: HttpContext): Promise<HttpResponse> {
-  const { name, query } = parseNameAndQuery(exchange, READ_PARAMETERS);
+  const { name, query } = admitLockRequest(exchange, READ_PARAMETERS);
   const holder = await kv.holder(name, parseReadOptions(query, exchange.signal));
   return jsonResponse(200, { holder: holder ? { value: toJsonBytes(holder.value), token: holder.token } : null });
 }
 
-/** Returns the name of the lock, and the other parameters. Also sheds load. */
-function parseNameAndQuery(exchange: Exchange, parameters: readonly string[]): { name: Uint8Array; query: Query } {
+/** Checks that the request is valid and may proceed. Returns the name of the lock, and the other parameters. */
+function admitLockRequest(exchange: Exchange, parameters: readonly string[]): { name: Uint8Array; query: Query } {
   const query = new Query(exchange.request.query, ['key', ...parameters]);
   const name = query.required('key');
   exchange.rejectIfBusyAndLeaderless(name);

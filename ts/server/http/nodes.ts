@@ -1,4 +1,5 @@
-// /v1/cluster/nodes: lists the cluster's nodes and changes its membership.
+// /v1/cluster/nodes: lists the cluster's nodes, and changes its membership, its leader and cluster-wide settings.
+// /v1/cluster/safe-to-stop: checks that the cluster can do without a node.
 
 import { UINT32_MAX } from '../../base/limits.js';
 import type { CallOptions } from '../../client/key-value.js';

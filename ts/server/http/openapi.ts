@@ -130,6 +130,7 @@ export function describeApi() {
     ...nodePaths(),
     ...backupPaths(),
     ...shardPaths(),
+    ...snapshotPaths(),
     ...statusPaths(),
   };
   const errors = Object.entries(ERRORS).map(([status, description]) => [
@@ -419,11 +420,15 @@ function shardPaths(): Paths {
   return { '/v1/cluster/shards': { get, post } };
 }
 
-function statusPaths(): Paths {
+function snapshotPaths(): Paths {
   const backup = operation('backup', 'Stream a backup', { query: TIMEOUT, returns: BINARY, errors: [409] });
   const snapshot = operation('createSnapshot', "Start to compact this node's log", {
     returns: json(object({ index: integer() })),
   });
+  return { '/v1/snapshot': { get: backup, post: snapshot } };
+}
+
+function statusPaths(): Paths {
   const trend = operation('trend', 'Read the throughput, latency and size in the last hour', {
     query: { after: described(integer(), 'Only samples with a greater `timeMs`.') },
     returns: json(list(ref('TrendPoint'))),
@@ -450,7 +455,6 @@ function statusPaths(): Paths {
     },
   });
   return {
-    '/v1/snapshot': { get: backup, post: snapshot },
     '/v1/status': {
       get: operation('status', 'Read the status of the cluster', {
         query: { usage: BOOLEAN },

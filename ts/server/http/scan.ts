@@ -4,9 +4,9 @@ import { KiB, MiB } from '../../base/limits.js';
 import type { ScanOptions } from '../../client/key-value.js';
 import { BOUNDS } from '../../client/range.js';
 import { type Exchange, type HttpContext, parseReadOptions, READ_PARAMETERS, sendHeadersOnly } from './exchange.js';
+import { jsonEntry } from './json-entry.js';
 import { badRequest, Query } from './parse.js';
 import { errorResponse, type HttpResponse, jsonResponse } from './problem.js';
-import { jsonEntry } from './writes.js';
 
 const PARAMETERS = [...BOUNDS, 'reverse', 'limit', 'keysOnly', ...READ_PARAMETERS];
 /** The number of entries in a response of /v1/scan/page or /v1/collection. */

@@ -31,7 +31,7 @@ export class WatchEventEncoder {
   #encodeValue({ key, value, revision }: { key: Uint8Array; value: Uint8Array; revision: number }): Buffer {
     const id = `${revision} ${toLatin1(key)}`;
     const known = this.#encoded.get(id)?.deref();
-    // A transaction can write a key twice.
+    // The values are compared, because a transaction can write a key twice at one revision.
     if (known !== undefined && Buffer.compare(known.value, value) === 0) return known.json;
     const json = Buffer.from(JSON.stringify(toJsonBytes(value)));
     if (this.#encoded.size >= VALUES_MAX) this.#encoded.clear();

@@ -1,17 +1,10 @@
-// The types of an HTTP write and its result, and the writer for requests without an Idempotency-Key.
-// idempotent-writer.ts handles requests that have one.
-import { toJsonBytes } from '../../base/bytes.js';
+// What the handlers of writes share: the types of a write and its result, the error for a failed condition, and the
+// charge for appends. The writer here serves requests without an Idempotency-Key, and idempotent-writer.ts the others.
 import { EraftError } from '../../base/errors.js';
 import { LIMITS, MiB } from '../../base/limits.js';
-import type {
-  CallOptions,
-  CollectionType,
-  Condition,
-  KeyValue,
-  Operation,
-  OperationResult,
-} from '../../client/key-value.js';
+import type { CallOptions, Condition, KeyValue, Operation, OperationResult } from '../../client/key-value.js';
 import type { Caller } from '../../kv/auth/access-control.js';
+import { type CurrentEntry, jsonEntry } from './json-entry.js';
 import { HttpProblem } from './problem.js';
 
 /** The cost budget of one command; see native/core/src/store/apply/cost.rs. */
@@ -32,15 +25,6 @@ export interface WriteSuccess {
   readonly length?: number;
   readonly value?: number;
   readonly results?: readonly OperationResult[];
-}
-
-/** A key with its current value and revision. `value` is undefined if it was omitted to keep the response small. */
-export interface CurrentEntry {
-  readonly key: Uint8Array;
-  readonly value: Uint8Array | undefined;
-  readonly revision: number;
-  readonly ttlMs?: number | undefined;
-  readonly collection?: CollectionType | undefined;
 }
 
 export interface HttpFailedCondition {
@@ -77,17 +61,6 @@ export function keyValueWriter(kv: KeyValue): Writer {
   };
 }
 
-/** JSON.stringify omits the undefined fields. */
-export function jsonEntry({ key, value, revision, ttlMs, collection }: CurrentEntry): object {
-  return {
-    key: toJsonBytes(key),
-    value: value && !collection ? toJsonBytes(value) : undefined,
-    collection,
-    revision,
-    ttlMs,
-  };
-}
-
 /**
  * Returns the error response for a write whose conditions failed.
  *
@@ -110,8 +83,8 @@ export async function chargeAppends(
   const appendCount = write.operations.filter((operation) => 'append' in operation).length;
   if (appendCount === 0) return await pending;
   const result = await pending.catch((error: unknown) => {
-    const mayHaveWorked = EraftError.is(error) && (error.outcome === 'unknown' || error.code === 'ERAFT_OUT_OF_RANGE');
-    if (mayHaveWorked) caller.chargeWorkToQuota(Math.min(appendCount * LIMITS.valueBytesMax, COPIED_BYTES_MAX));
+    const mayHaveCopied = EraftError.is(error) && (error.outcome === 'unknown' || error.code === 'ERAFT_OUT_OF_RANGE');
+    if (mayHaveCopied) caller.chargeWorkToQuota(Math.min(appendCount * LIMITS.valueBytesMax, COPIED_BYTES_MAX));
     throw error;
   });
   const copied = result.ok ? (result.results ?? [result]).reduce((sum: number, { length = 0 }) => sum + length, 0) : 0;
