@@ -21,7 +21,7 @@ type QueuedFrame = Readonly<{ bytes: Uint8Array; isBinary: boolean; isTruncated:
 /**
  * Delivers a connection's WebSocket frames in order. While paused, it queues up to `bytesMax` bytes of them, because
  * neither uWebSockets.js nor ws can stop reading at a frame boundary. If the pool has no room for a frame, only its
- * header is queued, so that the connection can reject it in its turn.
+ * header is queued, so that the connection can reject it after the frames before it.
  */
 export class FrameInbox {
   readonly #bytesMax: number;
@@ -83,8 +83,8 @@ export class FrameInbox {
   }
 
   #admitsTruncatedFrame(): boolean {
-    const { capacity, usedByRefused } = this.#requestMemory;
-    const free = TRUNCATED_FRACTION * capacity - usedByRefused - TRUNCATED_FRAME_BYTES;
+    const { capacity, usedByTruncated } = this.#requestMemory;
+    const free = TRUNCATED_FRACTION * capacity - usedByTruncated - TRUNCATED_FRAME_BYTES;
     const held = this.#truncatedFrames * TRUNCATED_FRAME_BYTES;
     return this.#truncatedFrames < TRUNCATED_FRAMES_MAX && leavesEnoughFree(free, held, /* heldByUser */ 0);
   }
@@ -115,7 +115,7 @@ export class FrameInbox {
     this.#queuedBytes += sign * cost;
     if (isTruncated) {
       this.#truncatedFrames += sign;
-      this.#requestMemory.usedByRefused += sign * TRUNCATED_FRAME_BYTES;
+      this.#requestMemory.usedByTruncated += sign * TRUNCATED_FRAME_BYTES;
     } else {
       this.#heldBytes += sign * cost;
       this.#requestMemory.adjust(sign * cost);

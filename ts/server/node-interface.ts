@@ -53,7 +53,7 @@ export interface NodeView extends ServedNodeState {
   unixMs(): number | undefined;
   /** `withUsage` adds each node's `shardUsage`, and makes the nodes count keys for the next few seconds. */
   clusterStatus(timeoutMs?: number, withUsage?: boolean): Promise<FullClusterStatus>;
-  /** Returns only the `nodes` field of `clusterStatus`. Unlike that, it never joins a collection in progress. */
+  /** Returns only the `nodes` field of `clusterStatus`, and never shares the result of a call that began earlier. */
   nodeStatuses(timeoutMs?: number): Promise<readonly FullNodeStatus[]>;
 }
 

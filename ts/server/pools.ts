@@ -9,10 +9,10 @@ import { MINIMUM_RATE, type ServerLimits } from './limits.js';
 
 export class RequestPool extends Pool {
   /**
-   * What the headers of refused frames hold in all `FrameInbox`es. It is not part of `used`, so that it causes no more
-   * refusals.
+   * The memory of the truncated frames in all `FrameInbox`es. It is not part of `used`, so that the frames that found
+   * no room do not take room from further requests.
    */
-  usedByRefused = 0;
+  usedByTruncated = 0;
 }
 
 /** Creates the pools of the WebSocket and HTTP listener, named like their shares of the memory budget. */

@@ -241,7 +241,7 @@ function resolveLimits({ limits, memoryBytes, redis, environment }: ServerOption
   if (environment !== undefined) return resolveServerLimits(memoryBytes ?? SIMULATED_MEMORY_BYTES, limits);
   return fitToDescriptors(
     resolveServerLimits(memoryBytes ?? defaultMemoryBytes(), limits),
-    redis !== undefined,
+    /* hasRedisPort */ redis !== undefined,
     logger,
   );
 }

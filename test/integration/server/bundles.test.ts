@@ -41,7 +41,7 @@ test('each queued frame of a bundle counts against the limit of a paused connect
 test('a full pool takes a limited number of headers from a paused connection, and then counts its eviction', () => {
   const { inbox, memory } = pausingInbox(MiB);
   memory.adjust(MiB);
-  while (inbox.receive(BUNDLE, /* isBinary */ true)) assert.ok(memory.used + memory.usedByRefused < 1.26 * MiB);
+  while (inbox.receive(BUNDLE, /* isBinary */ true)) assert.ok(memory.used + memory.usedByTruncated < 1.26 * MiB);
   assert.deepEqual([memory.used, memory.evictions], [MiB, 1]);
 });
 
@@ -53,7 +53,7 @@ test('the headers of refused frames take no room from other requests', () => {
   assert.ok(inbox.receive(writeFrame(2), /* isBinary */ true));
   assert.ok(memory.used > 0, 'discarded bytes do not count against the next frame');
   inbox.close();
-  assert.deepEqual([memory.used, memory.usedByRefused], [0, 0]);
+  assert.deepEqual([memory.used, memory.usedByTruncated], [0, 0]);
 });
 
 test('a connection that closes in the middle of a bundle holds no memory', () => {

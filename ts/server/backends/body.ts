@@ -19,6 +19,7 @@ const CHECK_MS = MINIMUM_RATE.periodMs / 2;
 /** Reservations leave these fractions of the pool to waiting bodies and small requests. The largest body still fits. */
 const WAITING_FRACTION = 0.4;
 const SMALL_FRACTION = 0.05;
+/** The interval at which waiting bodies try again to reserve memory. */
 const RETRY_MS = 2;
 /** The bodies that fail their checks within this time share one search for those to evict. */
 const EVICTION_DELAY_MS = 100;
@@ -49,8 +50,11 @@ interface Body {
   readonly settle: (error?: Error) => void;
   /** What remains of the time in which the body must arrive. */
   remainingMs: number;
-  /** `slow` follows `reserved` if the reservation ends before the body. */
-  state: 'small' | 'waiting' | 'reserved' | 'slow' | 'settled';
+  /**
+   * A body is `small` until it needs a reservation, and `waiting` until it has one. It is `unreserved` once it has lost
+   * its reservation, because it was slow or another user waited. It then holds only the bytes that have arrived.
+   */
+  state: 'small' | 'waiting' | 'reserved' | 'unreserved' | 'settled';
   receivedBytes: number;
   /** What the body has taken from the pool. */
   heldBytes: number;
@@ -112,13 +116,17 @@ export class BodyCollector {
     });
   }
 
-  /** @param earlierBytes - What had arrived one interval ago, unless the body was waiting then. */
+  /**
+   * Schedules the next check of a body's progress, which may end its reservation, make it evictable or time it out.
+   *
+   * @param earlierBytes - What had arrived one interval ago. Undefined for a body that has just begun or reserved.
+   */
   #scheduleCheck(body: Body, earlierBytes?: number): void {
     const startBytes = body.receivedBytes;
     const check = (): void => {
       const { receivedBytes } = body;
       if (body.state === 'reserved' && !this.#keepsReservation(body, receivedBytes - startBytes)) {
-        this.#setState(body, 'slow');
+        this.#setState(body, 'unreserved');
         this.#hold(body, receivedBytes);
       }
       if (earlierBytes !== undefined && receivedBytes - earlierBytes < MINIMUM_RATE.bytes) {
@@ -160,6 +168,7 @@ export class BodyCollector {
     const needs = [SMALL_FRACTION * this.#memory.capacity];
     for (const [first] of this.#waiting.values())
       if (first !== undefined) needs.push(first.expectedBytes - first.heldBytes + this.#unreservableBytes);
+    // Aim for the largest need that evictions can meet. If they can meet none, the result is -Infinity.
     let missingBytes = Math.max(...needs.filter((bytes) => bytes <= free + evictableBytes)) - free;
     if (missingBytes <= 0) return;
     for (const body of [...this.#evictable].sort((a, b) => b.heldBytes - a.heldBytes)) {
@@ -181,6 +190,7 @@ export class BodyCollector {
     body.chunks.push(chunk);
     body.receivedBytes += chunk.length;
     const { receivedBytes, bytesMax, expectedBytes } = body;
+    // By the rule of fair sharing (`leavesEnoughFree`), a growing body must leave as much free as it already holds.
     if (receivedBytes > bytesMax) body.settle(bodyTooLargeError(receivedBytes, bytesMax));
     else if (!this.#tryHold(body, Math.max(receivedBytes, body.heldBytes), /* leftFree */ body.heldBytes))
       body.settle(this.#fullError());
@@ -216,6 +226,7 @@ export class BodyCollector {
     return true;
   }
 
+  /** Raises what the body holds to `bytes`, if at least `leftFree` bytes of the pool remain free. */
   #tryHold(body: Body, bytes: number, leftFree: number): boolean {
     const isAdmitted = bytes === body.heldBytes || this.#memory.admits(bytes - body.heldBytes, body.user, leftFree);
     if (isAdmitted) this.#hold(body, bytes);

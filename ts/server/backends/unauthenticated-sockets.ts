@@ -2,7 +2,10 @@ import type { Socket } from 'node:net';
 import { setImmediate } from '../../base/timers.js';
 import { limitTlsRecords } from '../../tls/record-limits.js';
 
-/** The limit for all threads. A socket can hold two reads of 64 KiB, and the responses to its pipelined requests. */
+/**
+ * The limit on the unauthenticated sockets of all threads that have input waiting. Each can hold two reads of 64 KiB,
+ * and the responses to its pipelined requests.
+ */
 export const BACKLOGGED_SOCKETS_MAX = 256;
 
 /**

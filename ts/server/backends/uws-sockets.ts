@@ -1,6 +1,7 @@
-// Does for uWebSockets.js what unauthenticated-sockets.ts does for `ws`. The library passes a new response object to
-// each event of a socket, so the addon tells which of them wrap the same one. Its id for a socket is the socket's
-// address, which is reused once that is freed, or null if it cannot be read.
+// Tracks the HTTP sockets of uWebSockets.js, so that the oldest unauthenticated one can be closed to make room, as in
+// unauthenticated-sockets.ts. The library passes a new response object to each event of a socket, so eraft's native
+// addon maps each response to an id: the memory address of its socket, or null if the addon cannot read that address.
+// An id is reused once its socket is freed.
 //
 // SAFETY: a response is kept after its event. Using it once its socket is freed would be a use-after-free.
 // Claim:   `closeOldest` closes only a socket that is open, and that has had no request with valid credentials.

@@ -6,7 +6,7 @@
 import type { ResponseHeaders } from './backend.js';
 import type { UwsResponse } from './uws-loader.js';
 
-/** On average, one in this many such responses closes its connection. Each is smaller than about 1 KiB. */
+/** On average, one in this many responses without `tryEnd` closes its connection. Each is below about 1 KiB. */
 const RESPONSES_PER_CONNECTION = 256;
 /**
  * The first responses of a thread are not sampled, so that a lightly used server behaves deterministically. This state
@@ -14,7 +14,7 @@ const RESPONSES_PER_CONNECTION = 256;
  */
 let exemptResponses = 4_096;
 
-/** Counts one such response, and returns true if it is in the sample. */
+/** Counts a response that cannot use `tryEnd`, and returns true if it is in the sample. */
 export function shouldEndConnection(): boolean {
   return --exemptResponses < 0 && Math.random() * RESPONSES_PER_CONNECTION < 1;
 }

@@ -6,20 +6,20 @@
 // - `send` returns 2 if it dropped the message, in which case the connection is closed.
 // - A socket cannot be paused, so frames are queued instead, and the connection is closed if the queue overflows.
 // - By default two listeners can share a port, so LISTEN_EXCLUSIVELY is set, except on a listener thread.
-// - It reports a WebSocket as closed while data is still buffered, so a shutdown first waits for the answer to a ping.
+// - A WebSocket is reported as closed while data is still buffered, so a shutdown first waits for the answer to a ping.
 // - An app's certificate cannot change, so a new app takes over the port while the old one keeps its connections.
 // - The last of two different Content-Length headers wins, so such requests are rejected here.
 // - With TLS, sending from a message's callback can discard input, so `TlsSendScheduler` postpones it.
 // - An HTTP write that overflows the cork buffer is lost if the socket is full, so streams are written in pieces.
 // - Unread HTTP responses are buffered without limit, so bodies are sent with `tryEnd`; see uws-unread-responses.ts.
 // - All pipelined requests of a read are delivered at once, so those without a token get deferred responses.
-// - It accepts connections in a loop until none is waiting, and only closing the listening socket ends that loop.
+// - Connections are accepted in a loop until none is waiting, and only closing the listening socket ends that loop.
 //
 // SAFETY: connections without a token can neither exhaust the node nor keep new clients out.
 // Claim:   at most `socketsMax` sockets stay open, so the storage and the peers keep their file descriptors.
 // Why:     a further socket replaces the oldest one that has not authenticated (uws-sockets.ts), or else is closed.
 // Limits:  the library closes a socket that has not completed its TLS handshake and the headers of a request within 8
-//          to 12 s. If the handshake is queued behind others at that time, it overlooks that for 16 minutes.
+//          to 12 s. If the handshake is queued behind others at that time, the timeout comes 16 minutes late.
 // Tested:  test/integration/server/hostile-clients.test.ts, handshake-timeouts.test.ts
 
 import { type AddressInfo, createServer } from 'node:net';
@@ -168,7 +168,7 @@ export class UwsBackend implements HttpBackend {
       return;
     }
     this.#handlers.onRequest(request, response);
-    // The HTTP API responds in a microtask at the earliest, so the rest is not too late.
+    // The HTTP API responds in a microtask at the earliest, so the response has not been sent yet.
     if (request.isAuthenticated) {
       this.#httpSockets.onAuthenticated(nativeResponse);
       return;

@@ -20,6 +20,7 @@ import type { TurnBudget } from './turn-budget.js';
 
 export const PIPELINED_REQUESTS_MAX = 32;
 const STEP_BYTES = KiB;
+/** A connection stops counting as `new` after this many steps, twice as many as the largest headers need. */
 const FIRST_REQUEST_STEPS_MAX = (2 * HEADER_BYTES_MAX) / STEP_BYTES;
 const END_OF_HEADERS = Buffer.from('\r\n\r\n');
 const EMPTY = Buffer.alloc(0);
@@ -108,8 +109,8 @@ export class PacedInput {
   };
 
   /**
-   * node:http drops the unsent responses when the input ends. Input that has waited is followed by its end at once, so
-   * the responses that are ready by the end of the turn are sent first.
+   * node:http drops the unsent responses when the input ends. If input had to wait, 'end' follows the last request at
+   * once. So the event is passed on only after the responses that are ready by the end of the turn have been sent.
    */
   readonly #onEnd = (): void => {
     const socket = this.#socket;

@@ -2,8 +2,12 @@
 // client could send them faster than they are served, by closing each connection at once.
 import { EraftError } from '../../base/errors.js';
 
+/** The limit on running calls, each of which has different arguments. */
 const ARGUMENT_LISTS_MAX = 16;
-/** Every connection that a server allows by default may wait. Clients that have left count until their call returns. */
+/**
+ * The limit on the callers that wait for one call, which is enough for every connection that a server allows by
+ * default. Clients that have left count until the call returns.
+ */
 const CALLERS_MAX = 16_384;
 
 interface Calls<T> {

@@ -122,7 +122,7 @@ export class ListenerThreads {
     }
   }
 
-  async #start(siblings: ListenerThreadData['siblings']): Promise<Thread> {
+  async #start(siblings: ListenerThreadData['siblings']): Promise<void> {
     const { threadCount, limits, counts, logger, clock } = this.#options;
     const name = `listener thread ${siblings.thread + 1}`;
     const data: ListenerThreadData = {
@@ -169,7 +169,6 @@ export class ListenerThreads {
     });
     const thread: Thread = { data, link, methods, exited, fail, silentIntervals: 0 };
     this.#threads.push(thread);
-    return thread;
   }
 
   serve(node: ServedNode, reports: Reports): void {
@@ -224,6 +223,7 @@ export class ListenerThreads {
   }
 }
 
+/** Called at each interval. Pings a thread that has answered the last ping, and fails one that stays silent. */
 function checkResponds(thread: Thread): void {
   const onAnswer = (): void => {
     thread.silentIntervals = 0;

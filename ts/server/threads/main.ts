@@ -116,8 +116,9 @@ class ListenerThread {
   }
 
   /**
-   * The line is written at once, in case the process does not survive the shutdown. The thread stays alive until then,
-   * because uWebSockets.js aborts the process if its thread ends with open sockets.
+   * Reports an uncaught exception, which makes the server shut down. The log line is written synchronously, in case the
+   * process does not survive the shutdown. This thread stays alive until the Raft thread closes it, because
+   * uWebSockets.js aborts the process if its thread ends with open sockets.
    */
   onUncaught(error: Error): void {
     const line = { level: 'error', time: Date.now(), thread: this.#siblings.thread + 1, error: inspect(error) };
