@@ -1,7 +1,7 @@
 // The HTTP API, for curl and for languages without a client library. It is specified in docs/reference/http.md.
 // This file authenticates, limits and answers requests. routes.ts maps each path to its handler.
 
-import type { Bytes } from '../../base/bytes.js';
+import { type Bytes, NO_BYTES } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';
 import { HTTP_CHANNEL } from '../../base/tracing.js';
@@ -45,7 +45,6 @@ const REQUEST_OVERHEAD_BYTES = KiB;
 const CLEANUP_MS = 500;
 /** Only a small response may close its connection, because uWebSockets.js then applies no backpressure. */
 const LAST_RESPONSE_BYTES_MAX = 16 * KiB;
-const NO_BODY = new Uint8Array(0);
 /** POST requests that read or wait. Like a GET, they end when their credentials are revoked. */
 const REVOCABLE_PATHS: ReadonlySet<string> = new Set(['/v1/get', '/v1/watch', '/v1/lock/acquire']);
 const METHODS_WITH_BODY: ReadonlySet<string> = new Set(['PUT', 'POST']);
@@ -218,7 +217,7 @@ export class HttpApi {
       // Read the body before taking a concurrency slot, so that a slow sender does not block other clients.
       const { bodyBytesMax, concurrency } = route;
       const hasBody = bodyBytesMax > 0 && METHODS_WITH_BODY.has(request.method);
-      const body = hasBody ? await request.body(bodyBytesMax, caller) : NO_BODY;
+      const body = hasBody ? await request.body(bodyBytesMax, caller) : NO_BYTES;
       const requestBytes = request.path.length + request.query.length + body.length;
       // The backend has counted the body only while it arrived.
       const bytes = concurrency === 'memory' ? REQUEST_OVERHEAD_BYTES + requestBytes : body.length;

@@ -11,7 +11,7 @@
 // Tested:  test/integration/server/idempotency.test.ts; test/sim/scenarios/shards/idempotency.test.ts
 
 import { createHash } from 'node:crypto';
-import type { Bytes } from '../../base/bytes.js';
+import { type Bytes, NO_BYTES } from '../../base/bytes.js';
 import { type Clock, systemClock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { abortError } from '../../client/call.js';
@@ -31,7 +31,6 @@ import { HttpProblem } from './problem.js';
 import { type HttpFailedCondition, type HttpWrite, type HttpWriteResult, keyValueWriter } from './writes.js';
 
 const HASH_BYTES = 16;
-const EMPTY = new Uint8Array(0);
 
 /** A header of 1 to 255 printable ASCII characters: either bare, or quoted as a string of RFC 8941. */
 const IDEMPOTENCY_KEY_PATTERN = /^(?:[!#-~][ -~]{0,254}|"(?:[ !#-[\]-~]|\\["\\]){1,255}")$/;
@@ -161,7 +160,13 @@ function encodeTransaction(request: IdempotentRequest, write: HttpWrite, limits:
   const sizeOffset = hashes.length * HASH_BYTES;
   const value = Buffer.concat(hashes, sizeOffset + BigUint64Array.BYTES_PER_ELEMENT);
   value.writeBigUInt64LE(BigInt(limits.idempotencyBytesMax), sizeOffset);
-  const transact = createCommand(COMMAND.transact, EMPTY, value, { retentionMs: limits.idempotencyRetentionMs }, flags);
+  const transact = createCommand(
+    COMMAND.transact,
+    NO_BYTES,
+    value,
+    { retentionMs: limits.idempotencyRetentionMs },
+    flags,
+  );
   return encodeCommands(META_GROUP, [{ ...transact, parts: parts.length }, ...parts]);
 }
 
@@ -191,6 +196,6 @@ function decodeWriteResult({ result, revision }: Applied, write: HttpWrite): Htt
 }
 
 function keyOf(condition: Condition | undefined): Uint8Array {
-  const key = condition !== undefined && 'key' in condition ? condition.key : EMPTY;
+  const key = condition !== undefined && 'key' in condition ? condition.key : NO_BYTES;
   return typeof key === 'string' ? Buffer.from(key) : key;
 }

@@ -1,12 +1,11 @@
 // Encodes a batch of changes as a server-sent event. A large value is encoded once for all its watchers.
-import { toJsonBytes, toLatin1 } from '../../base/bytes.js';
+import { NO_BYTES, toJsonBytes, toLatin1 } from '../../base/bytes.js';
 import { KiB } from '../../base/limits.js';
 import type { Change } from '../../client/key-value.js';
 import { changeToJson } from '../../client/watch/change-json.js';
 
 const LARGE_VALUE_BYTES = 16 * KiB;
 const VALUES_MAX = 64;
-const EMPTY = new Uint8Array(0);
 
 export class WatchEventEncoder {
   /** The latest large values by revision and key, until they are garbage collected. */
@@ -20,7 +19,7 @@ export class WatchEventEncoder {
       if (i > 0) text += ',';
       if (change.type === 'put' && !change.collection && change.value.length >= LARGE_VALUE_BYTES) {
         // The shared JSON of the value becomes the last field, in place of the closing brace after the others.
-        const others = JSON.stringify({ ...changeToJson({ ...change, value: EMPTY }), value: undefined });
+        const others = JSON.stringify({ ...changeToJson({ ...change, value: NO_BYTES }), value: undefined });
         parts.push(`${text}${others.slice(0, -1)},"value":`, this.#encodeValue(change));
         text = '}';
       } else text += JSON.stringify(changeToJson(change));
