@@ -19,8 +19,8 @@ export declare class BackupFilter {
  * and `step` drives all work.
  *
  * Indexes, terms, revisions and WAL sequence numbers are integers below 2^53. Buffers are borrowed
- * only for the duration of a call; data that is needed later is copied. Only `open`, `close`,
- * `markInitialized`, `setRepaired` and `digest` wait for the disk.
+ * only for the duration of a call; data that is needed later is copied. Only `markInitialized`,
+ * `setRepaired`, `digest` and `alterValue` block on the disk.
  * Thrown errors have an ERAFT_* name as their `code`. An `Output`, `Lookup`, `LeaseCheck` or
  * `VerifiedBatch` is returned as a number, which ts/storage/outcomes.ts decodes.
  */
@@ -377,13 +377,14 @@ export declare class Engine {
    * Runs ReadBatches on one read snapshot. Both buffer[start..end) and `out` hold frames of {
    * length u32, tag u32, bytes, padding to 8 }. Serves batches in order until `out` is full, and
    * returns an `Output`. An empty output frame means that the response arrives later
-   * through `takeResponses`, from the same read snapshot. With `isMemoryOnly`, there is none.
+   * through `takeResponses`, from the same read snapshot. With `isMemoryOnly`, an empty frame
+   * has no later response.
    */
   static read(handleId: number, group: number, buffer: Uint8Array, start: number, end: number, out: Uint8Array, outStart: number, isMemoryOnly?: boolean | undefined | null): number
   /**
    * Like `read` with `isMemoryOnly`, for linearizable reads on any thread. With `appliedIndexMin`,
    * a batch misses unless that entry is applied and none of its keys expires by `dueCutoff`.
-   * Otherwise it misses unless the group's lease covers it.
+   * Without `appliedIndexMin`, a batch misses unless the group's lease covers it.
    */
   readDirect(group: number, frames: Uint8Array, out: Uint8Array, appliedIndexMin?: number | undefined | null, dueCutoff?: number | undefined | null): number
   /**
@@ -447,7 +448,7 @@ export declare class Engine {
    * a `Lookup`, which misses if the read needs the disk or acknowledged writes are unapplied.
    */
   static getCached(handleId: number, group: number, key: Uint8Array, out: Uint8Array, dueCutoff?: number | undefined | null): number
-  /** Like `read` with `isMemoryOnly`, but writes nothing if acknowledged writes are unapplied. */
+  /** Like `read` with `isMemoryOnly`, but serves no batch if acknowledged writes are unapplied. */
   readAcknowledged(group: number, frames: Uint8Array, out: Uint8Array): number
   /** Returns the index of the last executed entry. */
   executedIndex(group: number): number
@@ -476,13 +477,16 @@ export declare class Engine {
    */
   alterValue(group: number, key: string): boolean
   /**
-   * Starts a flush of RocksDB's memtables. The `flushCount` that `Engine.poll` returns counts
+   * Starts a flush of RocksDB's memtables. The `flushCount` that `Engine.poll` reports counts
    * completed flushes.
    */
   flush(): void
   /** Returns the time in milliseconds on the clock by which leases expire. */
   leaseNow(): number
-  /** Begins or extends the group's lease. The first two times may be fractional or infinite. */
+  /**
+   * Begins or extends the group's lease. `expiresAtMs` and `logTimeHorizon` may be fractional or
+   * infinite.
+   */
   startLease(group: number, expiresAtMs: number, logTimeHorizon: number, logTime?: number | undefined | null): void
   /** Returns an estimate of the leader's log time, or null if the group has no usable lease. */
   leaseLogTime(group: number): number | null
@@ -633,8 +637,8 @@ export interface EngineOptions {
   /** The data directory, created if missing. */
   dir: string
   /**
-   * From 1 to 2^32 - 1. If absent, the id stored in the directory is accepted, which must
-   * already be initialized.
+   * From 1 to 2^32 - 1. If absent, the id stored in the directory is used, so the directory
+   * must have been opened before.
    */
   nodeId?: number | undefined
   /**
@@ -667,7 +671,7 @@ export interface EngineOptions {
    */
   trackIncarnations: boolean
   /**
-   * Whether to open a directory with a corrupt log, keeping the readable part. See
+   * Whether to open a directory with a corrupt log or store, so that peers can repair it. See
    * `EngineGroup.damaged`.
    */
   repair: boolean
