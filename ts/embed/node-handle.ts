@@ -21,14 +21,14 @@ export type NodeState = Pick<KvService, 'nodeId' | 'clusterId' | 'leader' | 'rol
 export const INITIAL_STATE: NodeState = { nodeId: 0, clusterId: undefined, leader: undefined, role: 'follower' };
 
 /** What a store can ask its node, wherever the node runs. */
-export interface NodeReports {
+export interface ReportsByName {
   metrics: MetricsSnapshot;
   safeToStop: StopSafety;
 }
-export type ReportName = keyof NodeReports;
+export type ReportName = keyof ReportsByName;
 
-export async function reportOf<Name extends ReportName>(node: KvNode, name: Name): Promise<NodeReports[Name]> {
-  return (name === 'metrics' ? node.metrics() : await node.service.safeToStop(node.id)) as NodeReports[Name];
+export async function reportOf<Name extends ReportName>(node: KvNode, name: Name): Promise<ReportsByName[Name]> {
+  return (name === 'metrics' ? node.metrics() : await node.service.safeToStop(node.id)) as ReportsByName[Name];
 }
 
 export interface NodeHandle {
@@ -39,7 +39,7 @@ export interface NodeHandle {
   readonly node: KvNode | undefined;
   /** Resolves when the cluster has an id and a leader is known. Undefined means no timeout. */
   ready(timeoutMs: number | undefined): Promise<void>;
-  report<Name extends ReportName>(name: Name): Promise<NodeReports[Name]>;
+  report<Name extends ReportName>(name: Name): Promise<ReportsByName[Name]>;
   close(): Promise<void>;
 }
 

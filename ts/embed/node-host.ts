@@ -9,7 +9,13 @@ import { resolveTls } from '../kv/node-options.js';
 import type { CachedReads } from '../kv/reads/cached-reads.js';
 import type { CachedEntries } from '../kv/reads/entry-lookup.js';
 import type { CachedValue } from '../kv/reads/value-lookup.js';
-import { localNodeHandle, type NodeHandle, type NodeReports, type NodeState, type ReportName } from './node-handle.js';
+import {
+  localNodeHandle,
+  type NodeHandle,
+  type NodeState,
+  type ReportName,
+  type ReportsByName,
+} from './node-handle.js';
 import { type NodeOptions, toKvNodeOptions } from './options.js';
 import { EmbeddedServer, type ServeDefaults, type ServeOptions, type ServerHandle } from './serve.js';
 import { SharedDirectory } from './shared/shared-directory.js';
@@ -87,7 +93,7 @@ export class LocalHost implements NodeHost {
     return this.#handle.ready(timeoutMs);
   }
 
-  report<Name extends ReportName>(name: Name): Promise<NodeReports[Name]> {
+  report<Name extends ReportName>(name: Name): Promise<ReportsByName[Name]> {
     return this.#handle.report(name);
   }
 

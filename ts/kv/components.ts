@@ -85,7 +85,7 @@ export interface KvServiceDeps
   readonly cpu: CpuMonitor | undefined;
 }
 
-export type Components = Readonly<ReturnType<typeof createComponents>>;
+export type KvComponents = Readonly<ReturnType<typeof createComponents>>;
 type Base = ReturnType<typeof createBase>;
 type Routing = ReturnType<typeof createRouting>;
 type DataPath = ReturnType<typeof createDataPath>;
@@ -281,7 +281,7 @@ function createStatus(
 }
 
 /** Returns the components that have periodic work, in the order in which they do it. */
-export function tickersOf(components: Components): { tick(now: number): void }[] {
+export function tickersOf(components: KvComponents): { tick(now: number): void }[] {
   return [
     components.loadReporter,
     components.clusterEvents,
@@ -304,7 +304,7 @@ export function tickersOf(components: Components): { tick(now: number): void }[]
 }
 
 /** The router gets its handlers last, because they send their own requests through it. */
-export function registerHandlers(components: Components): void {
+export function registerHandlers(components: KvComponents): void {
   const { router, leaders, localShards, handshakes } = components;
   const { eventLog, users, members, placement, compactions, statusCollector } = components;
   const { cluster, commands } = components.deps;

@@ -39,7 +39,7 @@ import type { JoinConnection } from '../transport/network.js';
 import type { AccessControl } from './auth/access-control.js';
 import { handleJoinRequest } from './auth/join.js';
 import type { UserHandler } from './auth/user-handler.js';
-import { type Components, createComponents, type KvServiceDeps, registerHandlers, tickersOf } from './components.js';
+import { createComponents, type KvComponents, type KvServiceDeps, registerHandlers, tickersOf } from './components.js';
 import type { EventLog } from './events/event-log.js';
 import type { BackupProvider, KvFeatures, SnapshotProvider } from './features.js';
 import { GrowthLimiter, type ReservePolicy } from './growth.js';
@@ -78,7 +78,7 @@ export class KvService implements MultiRaftService {
   readonly readRoutes: ReadRoutePublisher;
   readonly #deps: KvServiceDeps;
   readonly #settings: NodeSettings;
-  readonly #components: Components;
+  readonly #components: KvComponents;
   readonly #router: Router;
   readonly #leaders: LeaderTracker;
   /** The shards that have a replica on this node, by group. */

@@ -2,7 +2,7 @@
 import type { ReplicaHandle } from '../multiraft/replica-handle.js';
 import type { CostBudgets } from '../proto/cost-budgets.js';
 import { FRAME, readRequestId } from '../proto/frame.js';
-import type { Components } from './components.js';
+import type { KvComponents } from './components.js';
 import { KeyExpiry } from './expiry.js';
 import type { GrowthLimiter } from './growth.js';
 import { BlockedRequests } from './locks/blocked-requests.js';
@@ -20,7 +20,7 @@ import { ChangeFeed } from './watch/change-feed.js';
 import { LeaderWritePipeline } from './write-pipeline.js';
 
 export function createShard(
-  components: Components,
+  components: KvComponents,
   replica: ReplicaHandle,
   growth: GrowthLimiter,
   costBudgets: () => CostBudgets,
@@ -81,7 +81,7 @@ export function createShard(
 }
 
 function createReadQueue(
-  { deps, pools, router, client, readExecutor, localShards }: Components,
+  { deps, pools, router, client, readExecutor, localShards }: KvComponents,
   replica: ReplicaHandle,
   expiry: KeyExpiry,
   meter: LoadMeter,

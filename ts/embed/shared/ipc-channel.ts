@@ -10,7 +10,7 @@ import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import { nextTick } from '../../base/timers.js';
 import { malformed } from '../../proto/table-reader.js';
-import type { NodeReports, NodeState, ReportName } from '../node-handle.js';
+import type { NodeState, ReportName, ReportsByName } from '../node-handle.js';
 
 /** The state of the owner's node, with its Raft term and whether it can serve requests. */
 export interface OwnerStatus extends NodeState {
@@ -31,7 +31,7 @@ export type IpcMessage =
   | { readonly kind: 'failed'; readonly error: SerializedError }
   /** Sent to the owner, which responds with the report or with an error. */
   | { readonly kind: 'getReport'; readonly name: ReportName }
-  | { readonly kind: 'report'; readonly name: ReportName; readonly report: NodeReports[ReportName] }
+  | { readonly kind: 'report'; readonly name: ReportName; readonly report: ReportsByName[ReportName] }
   | { readonly kind: 'reportError'; readonly name: ReportName; readonly error: SerializedError };
 
 export type SerializedError = Pick<EraftError, 'code' | 'explanation'>;

@@ -27,8 +27,8 @@ import {
   INITIAL_STATE,
   type NodeHandle,
   type NodeHandleEvents,
-  type NodeReports,
   type ReportName,
+  type ReportsByName,
   reportOf,
 } from '../node-handle.js';
 import type { IpcMessage, OwnerStatus, SerializedError } from './ipc-channel.js';
@@ -71,7 +71,7 @@ export class SharedDirectory implements NodeHandle {
   /** The error of the latest attempt to take the lock, if another process held it. */
   #lockError: EraftError | undefined;
   /** The pending requests to the owner. Concurrent callers share them. */
-  readonly #reportRequests = new Map<ReportName, { result?: NodeReports[ReportName] | EraftError }>();
+  readonly #reportRequests = new Map<ReportName, { result?: ReportsByName[ReportName] | EraftError }>();
   /** Set once the store has closed or failed. */
   #endReason: EraftError | undefined;
   #closing: Promise<void> | undefined;
@@ -113,7 +113,7 @@ export class SharedDirectory implements NodeHandle {
     throw new EraftError('ERAFT_UNAVAILABLE', `not ready after ${timeoutMs} ms: ${reason}`);
   }
 
-  async report<Name extends ReportName>(name: Name): Promise<NodeReports[Name]> {
+  async report<Name extends ReportName>(name: Name): Promise<ReportsByName[Name]> {
     if (this.node !== undefined) return await reportOf(this.node, name);
     if (!this.#reportRequests.has(name)) this.#ipcClient?.channel.sendMessage({ kind: 'getReport', name });
     const request = this.#reportRequests.get(name) ?? {};
@@ -122,7 +122,7 @@ export class SharedDirectory implements NodeHandle {
     if (this.node !== undefined) return await reportOf(this.node, name);
     const { result = this.#ownerUnavailableError() } = request;
     if (EraftError.is(result)) throw result;
-    return result as NodeReports[Name];
+    return result as ReportsByName[Name];
   }
 
   close(): Promise<void> {
@@ -272,7 +272,7 @@ export class SharedDirectory implements NodeHandle {
       emitSafely(this.events, 'state', status.role, status.term);
   }
 
-  #completeReport(name: ReportName, result: NodeReports[ReportName] | EraftError): void {
+  #completeReport(name: ReportName, result: ReportsByName[ReportName] | EraftError): void {
     const request = this.#reportRequests.get(name);
     if (request !== undefined) request.result = result;
     this.#reportRequests.delete(name);

@@ -2,7 +2,7 @@
 import type { EraftError } from '../../base/errors.js';
 import type { ReadRoutes } from '../../kv/reads/read-routes.js';
 import type { TraceMethods } from '../../threads/trace-relay.js';
-import type { NodeHandleEvents, NodeReports, NodeState, ReportName } from '../node-handle.js';
+import type { NodeHandleEvents, NodeState, ReportName, ReportsByName } from '../node-handle.js';
 import type { HostOptions } from '../node-host.js';
 import type { ServeOptions, ServerHandle } from '../serve.js';
 
@@ -18,7 +18,7 @@ export interface WorkerData {
 export interface HostMethods {
   open(): Promise<void>;
   ready(timeoutMs: number | undefined): Promise<void>;
-  report(name: ReportName): Promise<NodeReports[ReportName]>;
+  report(name: ReportName): Promise<ReportsByName[ReportName]>;
   serve(options: ServeOptions): Promise<Pick<ServerHandle, 'address' | 'redisAddress'>>;
   closeServer(): Promise<void>;
   close(): Promise<void>;

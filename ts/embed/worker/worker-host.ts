@@ -17,7 +17,7 @@ import { createLinkMemory, ThreadLink } from '../../threads/link.js';
 import { serialize } from '../../threads/serialize.js';
 import { spawnWorker } from '../../threads/spawn.js';
 import { receiveTraces } from '../../threads/trace-relay.js';
-import { INITIAL_STATE, type NodeHandleEvents, type NodeReports, type ReportName } from '../node-handle.js';
+import { INITIAL_STATE, type NodeHandleEvents, type ReportName, type ReportsByName } from '../node-handle.js';
 import type { HostOptions, NodeHost } from '../node-host.js';
 import { isClustered } from '../options.js';
 import type { ServeOptions, ServerHandle } from '../serve.js';
@@ -107,8 +107,8 @@ export class WorkerHost implements NodeHost {
     return this.#link.call('ready', timeoutMs);
   }
 
-  report<Name extends ReportName>(name: Name): Promise<NodeReports[Name]> {
-    return this.#link.call('report', name) as Promise<NodeReports[Name]>;
+  report<Name extends ReportName>(name: Name): Promise<ReportsByName[Name]> {
+    return this.#link.call('report', name) as Promise<ReportsByName[Name]>;
   }
 
   async serve(options: ServeOptions): Promise<ServerHandle> {

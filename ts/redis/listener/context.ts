@@ -8,7 +8,7 @@ import type { RedisStore } from './store.js';
 import type { TimeSlicer } from './time-slicer.js';
 
 /** What this node knows about the cluster. */
-export interface ClusterState extends StatusSource {
+export interface RedisClusterView extends StatusSource {
   readonly isAnyDiskFull: boolean;
   readonly canReachLeader: boolean;
   isShardLeaderless(key: Uint8Array): boolean;
@@ -16,7 +16,7 @@ export interface ClusterState extends StatusSource {
 
 /** What the connections and commands of one Redis listener share. */
 export interface RedisContext {
-  readonly service: ClusterState;
+  readonly service: RedisClusterView;
   /** The client for the listener's own requests, such as watches. Commands use `Session.store`. */
   readonly store: RedisStore;
   readonly stats: RedisStats;

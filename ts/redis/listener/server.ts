@@ -29,7 +29,7 @@ import type { RedisCommand } from './command.js';
 import { defineCommands } from './command-table.js';
 import { RedisConnection } from './connection.js';
 import { CONNECTION_COMMANDS, TRANSACTION_COMMANDS } from './connection-commands.js';
-import type { ClusterState, RedisContext } from './context.js';
+import type { RedisClusterView, RedisContext } from './context.js';
 import { Dispatcher } from './dispatch.js';
 import { KEY_COMMANDS } from './key-commands.js';
 import { keyspaceCommands } from './keyspace-commands.js';
@@ -52,7 +52,7 @@ const CONSUMER_GRACE_MS = 250;
 const TCP_KEEP_ALIVE_MS = 60_000;
 
 /** The part of the node's key-value service that the Redis server uses. */
-interface RedisService extends FrameService, ClusterState {
+interface RedisService extends FrameService, RedisClusterView {
   readonly access: AccessControl;
   readonly costBudgets: CostBudgets;
   readonly reachesQuorum: boolean;

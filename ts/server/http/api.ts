@@ -26,7 +26,7 @@ import { badRequest } from './parse.js';
 import { requiredHttpPermissions } from './permissions.js';
 import { health, ready, stopping } from './probes.js';
 import { errorResponse, HttpProblem, type HttpResponse } from './problem.js';
-import { buildRoutes, type ConcurrencyLimit, REPEATABLE_HANDLERS, type Route } from './routes.js';
+import { buildRoutes, type ConcurrencyLimit, type HttpRoute, REPEATABLE_HANDLERS } from './routes.js';
 import { adaptErrorForEventSource } from './watch.js';
 import { WatchEventEncoder } from './watch-events.js';
 
@@ -64,7 +64,7 @@ export class HttpApi {
   isDraining = false;
   readonly #server: ServerContext;
   readonly #isLoopbackOnly: boolean;
-  readonly #routes: ReadonlyMap<string, Route>;
+  readonly #routes: ReadonlyMap<string, HttpRoute>;
   readonly #consoleFiles = new ConsoleFiles();
   #attached: Attachment | undefined;
   readonly #closing = new AbortController();
@@ -253,7 +253,7 @@ export class HttpApi {
     return writeInPieces(this.#server.pools.responses, response, buffers);
   }
 
-  #findRoute(path: string): Route {
+  #findRoute(path: string): HttpRoute {
     // `/v1/kv/{key}` (KEY_PATH) shares the route of `/v1/kv` (KEY_QUERY_PATH), which takes the key from the query.
     const route = this.#routes.get(path.startsWith(KEY_PATH) ? KEY_QUERY_PATH : path);
     if (route !== undefined) return route;
@@ -323,7 +323,7 @@ function unavailable(reason: string): EraftError {
   return new EraftError('ERAFT_UNAVAILABLE', `${reason}; retry later or on another node`);
 }
 
-function methodNotAllowed(method: string, { handlers }: Route): HttpProblem {
+function methodNotAllowed(method: string, { handlers }: HttpRoute): HttpProblem {
   const allow = [...handlers.keys()].join(', ');
   const message = `${method} is not allowed here; allowed: ${allow}`;
   return new HttpProblem(405, 'METHOD_NOT_ALLOWED', 'not-applied', message, /* extraFields */ {}, { Allow: allow });

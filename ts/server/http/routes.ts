@@ -33,7 +33,7 @@ export interface ConcurrencyLimit {
   readonly slots: Slots;
 }
 
-export interface Route {
+export interface HttpRoute {
   /** By HTTP method. */
   readonly handlers: ReadonlyMap<string, RouteHandler>;
   /** With `memory`, only the pool of request memory limits the requests. Undefined if nothing does. */
@@ -50,7 +50,10 @@ const JSON_BODY_BYTES_MAX = 4 * MiB;
 export const REPEATABLE_HANDLERS = new Set<RouteHandler>([putKey, deleteKey, postKey, transact, getMany, watch]);
 
 /** Returns the routes by path. */
-export function buildRoutes({ limits, counts }: Pick<ServerContext, 'limits' | 'counts'>): ReadonlyMap<string, Route> {
+export function buildRoutes({
+  limits,
+  counts,
+}: Pick<ServerContext, 'limits' | 'counts'>): ReadonlyMap<string, HttpRoute> {
   const limit = (kind: SlotKind, max: number, description: string) => ({
     slots: new Slots(kind, max, counts),
     description,
@@ -62,9 +65,9 @@ export function buildRoutes({ limits, counts }: Pick<ServerContext, 'limits' | '
   const lockWaiters = limit('httpLockWaiters', limits.connectionsMax, 'requests are waiting for locks');
   const route = (
     handlers: Record<string, RouteHandler>,
-    concurrency?: Route['concurrency'],
+    concurrency?: HttpRoute['concurrency'],
     bodyBytesMax = 0,
-  ): Route => {
+  ): HttpRoute => {
     const byMethod = new Map(Object.entries(handlers));
     const get = byMethod.get('GET');
     if (get !== undefined && !byMethod.has('HEAD')) byMethod.set('HEAD', get);
