@@ -13,6 +13,7 @@ import {
   decodeBatchKind,
   decodeBatchSummary,
   decodeCommands,
+  decodeTopLevelCommands,
   encodeRegisterFrame,
   encodeSingleCommand,
 } from '../../../ts/proto/command-batch.js';
@@ -114,7 +115,12 @@ export const CLIENT_FRAMES: Target = {
   }),
   commands: decoder({
     samples: WRITES.map(frameBody),
-    decode: (body) => ({ head: decodeBatchSummary(body), secret: decodeSecret(body), commands: decodeCommands(body) }),
+    decode: (body) => ({
+      head: decodeBatchSummary(body),
+      secret: decodeSecret(body),
+      commands: decodeCommands(body),
+      topLevel: decodeTopLevelCommands(body),
+    }),
     // Each command has one header.
     check: ({ head, commands }) => assert.equal(commands.length, head.headerCount),
   }),
