@@ -37,6 +37,7 @@ use super::apply::executor::Executor;
 use super::apply::overlay::{Overlay, Value};
 use super::apply::stored_rows::{ExecutionObserver, StoredRows};
 use super::backup::replay::BackupReplay;
+use super::db::compaction_tuner::CompactionTuner;
 use super::db::database::{Database, read_group_rows};
 use super::db::flush::Flusher;
 use super::db::keys::{
@@ -94,6 +95,7 @@ pub struct Store {
     /// Each group's key range and applied position as readers see them, updated after each write.
     published: Arc<PublishedGroups>,
     database: Arc<Database>,
+    tuner: CompactionTuner,
     row_cache: Arc<RowCache>,
     deletion_sample: Arc<Mutex<DeletionSample>>,
     limits: StoreLimits,
@@ -168,6 +170,7 @@ impl Store {
             writer: Mutex::default(),
             published,
             database,
+            tuner: CompactionTuner::new(&options),
             row_cache,
             deletion_sample,
             limits: options.limits,
@@ -278,12 +281,12 @@ impl Store {
     /// backlog. It also has them free the space of old change log pages when that is
     /// due. Call this about once per second, but not after `stop_compactions`. May write to disk.
     pub fn adjust_compactions(&self, now_ms: u64) {
-        self.database.tuner.adjust(&self.database, now_ms);
+        self.tuner.adjust(&self.database, now_ms);
     }
 
     /// Returns how far compactions are behind, from 0 to 1, as of `adjust_compactions`.
     pub fn compaction_backlog(&self) -> f64 {
-        self.database.tuner.backlog()
+        self.tuner.backlog()
     }
 
     /// Returns the disk space that compactions use and need. Lists the store's directory.
@@ -428,8 +431,7 @@ impl Store {
         );
         // Redis clients expect their data in memory. Other workloads do not pay for a second copy.
         let adds_rows = closed.iter().any(|closed| closed.has_redis_traffic);
-        self.database
-            .tuner
+        self.tuner
             .has_redis_traffic
             .fetch_or(adds_rows, Ordering::Relaxed);
         self.row_cache

@@ -19,7 +19,7 @@ use rustc_hash::FxHashMap;
 use crate::store::db::value::StoredValue;
 use crate::store::expiry::clock::{Expiry, ExpiryClock};
 use crate::store::keyed_hash::PROCESS_HASHER;
-use crate::store::watch::change::cause;
+use crate::store::watch::cause;
 
 /// Ends a chain of writes with the same key hash.
 const NO_WRITE: u32 = u32::MAX;
@@ -58,7 +58,7 @@ pub(in crate::store) struct Write {
     pub value: Value,
     pub value_type: ValueType,
     pub expiry: Expiry,
-    /// Why the key changed, as reported to watchers (see `change::cause`).
+    /// Why the key changed, as reported to watchers (see `watch::cause`).
     pub cause: u8,
     /// True if only the TTL changed.
     pub is_ttl_only: bool,

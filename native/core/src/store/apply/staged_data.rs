@@ -14,7 +14,7 @@ use crate::store::expiry::clock::{Expiry, ExpiryClock};
 use crate::store::expiry::timer::Timer;
 use crate::store::redis::absent_keys::AbsentKeys;
 use crate::store::redis::page_buffer::PageBuffer;
-use crate::store::watch::change::cause;
+use crate::store::watch::cause;
 use crate::store::{KeyRange, StoreError};
 
 /// Where a key's value is after all preceding commands. It does not borrow the overlay, so that the

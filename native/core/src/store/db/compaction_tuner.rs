@@ -9,7 +9,6 @@ use rocksdb::properties;
 use super::backlog::{CompactionLoad, SmoothedBacklog};
 use super::change_log_family::BlobGcSwitch;
 use super::compaction_space::largest_compaction_fits;
-use super::compaction_throttle::CompactionUrgency;
 use super::database::{Database, RECLAIM_BYTES_MIN};
 use super::options::{BOTTOMMOST_DELAY_SECONDS, COMPACTION_FILES_MAX};
 use crate::store::StoreOptions;
@@ -23,7 +22,6 @@ const AMPLE_SPACE_FILES: u64 = 168;
 const AMPLE_SPACE_FACTOR: u64 = 4;
 
 pub(in crate::store) struct CompactionTuner {
-    urgency: CompactionUrgency,
     backlog: Mutex<SmoothedBacklog>,
     blob_gc: BlobGcSwitch,
     /// True while RocksDB's own compactions are off, because they might fill the disk.
@@ -38,10 +36,9 @@ pub(in crate::store) struct CompactionTuner {
 }
 
 impl CompactionTuner {
-    pub fn new(options: &StoreOptions, urgency: CompactionUrgency) -> Self {
+    pub fn new(options: &StoreOptions) -> Self {
         let ample_files = AMPLE_SPACE_FILES + options.compaction_threads * COMPACTION_FILES_MAX;
         Self {
-            urgency,
             backlog: Mutex::default(),
             blob_gc: BlobGcSwitch::default(),
             is_paused: AtomicBool::new(false),
@@ -71,7 +68,9 @@ impl CompactionTuner {
         };
         self.backlog.lock().update(backlog, now_ms);
         // With little free space, a backlog could become too large to compact.
-        self.urgency.set(is_space_short || self.backlog() > 0.0);
+        database
+            .compaction_urgency
+            .set(is_space_short || self.backlog() > 0.0);
         let db = &database.db;
         if self.is_paused.swap(should_pause, Ordering::Relaxed) != should_pause {
             // The option changes even if the OPTIONS file cannot be written.

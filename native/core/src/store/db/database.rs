@@ -14,7 +14,6 @@ use rocksdb::{
 use super::change_log_family::{self, CHANGE_LOG_FAMILY};
 use super::checksums::ChecksumVerifier;
 use super::compaction_throttle::CompactionUrgency;
-use super::compaction_tuner::CompactionTuner;
 use super::keys::{
     IDENTITY_KEY, METADATA_PREFIX, PREFIX_BYTES, Prefix, RowRange, change_log_page_key,
     change_log_page_range, group_prefix, is_change_log_key, keyspace_begin, keyspace_end,
@@ -46,7 +45,7 @@ pub(in crate::store) struct Database {
     pub db: DB,
     obsolete_bodies: ObsoleteBodies,
     checksums: ChecksumVerifier,
-    pub tuner: CompactionTuner,
+    pub(super) compaction_urgency: CompactionUrgency,
     pub(super) table_file_bytes: u64,
     quota: Quota,
     block_cache: Cache,
@@ -101,7 +100,7 @@ impl Database {
             obsolete_bodies: ObsoleteBodies::load(&db),
             db,
             checksums: ChecksumVerifier::default(),
-            tuner: CompactionTuner::new(options, compaction_urgency),
+            compaction_urgency,
             table_file_bytes: options.table_file_bytes,
             quota: options.quota.clone(),
             block_cache: rocksdb_options.block_cache,

@@ -7,7 +7,7 @@ mod checksums;
 mod compaction_errors;
 mod compaction_space;
 pub(super) mod compaction_throttle;
-mod compaction_tuner;
+pub(super) mod compaction_tuner;
 pub(super) mod database;
 pub(super) mod flush;
 pub(super) mod inspect;

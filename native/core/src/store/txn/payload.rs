@@ -30,7 +30,7 @@ use crate::store::db::keys::is_valid_key;
 use crate::store::db::value::StoredValue;
 use crate::store::expiry::clock::Expiry;
 use crate::store::shard::key_range::{is_before_end, key_after, key_before};
-use crate::store::watch::change::cause;
+use crate::store::watch::cause;
 
 const ITEM_HEADER_BYTES: usize = 24;
 // The fields of an item's tag.
@@ -124,7 +124,7 @@ pub(in crate::store) enum Content<'p> {
 pub(in crate::store) struct TxnItem<'p> {
     pub(super) key: &'p [u8],
     pub(super) content: Content<'p>,
-    /// Why the key changed, as reported to watchers (see `change::cause`).
+    /// Why the key changed, as reported to watchers (see `watch::cause`).
     pub(super) cause: u8,
 }
 

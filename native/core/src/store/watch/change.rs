@@ -6,6 +6,7 @@
 
 use eraft_redis::ValueType;
 
+use super::cause;
 use crate::bytes::nonzero;
 use crate::generated::command::eraft::command::ChangeHeader;
 use crate::store::encode::{append_expiry, expiry_bytes};
@@ -115,13 +116,6 @@ impl ChangeKind {
             _ => None,
         }
     }
-}
-
-/// The values of `ChangeHeader.cause`, which says why a key changed. Values above `EXPIRED`
-/// identify Redis commands.
-pub(in crate::store) mod cause {
-    pub const ORDINARY_WRITE: u8 = 0;
-    pub const EXPIRED: u8 = 1;
 }
 
 #[derive(Clone, Copy)]

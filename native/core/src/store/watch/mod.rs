@@ -2,6 +2,7 @@
 //! watchers. Start reading at `change_log.rs`.
 
 pub(super) mod capture;
+pub(super) mod cause;
 pub(super) mod change;
 pub(super) mod change_log;
 pub(super) mod pages;
