@@ -356,7 +356,7 @@ impl Store {
                     .limit_page_caches(group, &mut state.pages, self.page_cache_bytes);
             self.database.reduce_block_cache(bytes);
         }
-        shared.expiry_index.lock().on_apply_batch_closed();
+        closed.group_had_timers = shared.expiry_index.lock().on_apply_batch_closed() != NEVER;
         self.apply_states
             .set_open_bytes(&shared, state.memory_bytes());
         drop(state); // execution may continue while the rows are encoded

@@ -200,6 +200,7 @@ impl ApplyState {
             split_off,
             child_change_log: self.change_log.for_split_child(),
             timers: std::mem::take(&mut self.timers),
+            group_had_timers: false,
             uses_pages,
             has_redis_traffic: self.has_redis_traffic,
             idempotency_bytes: self.idempotency.bytes,
@@ -220,6 +221,9 @@ pub(in crate::store) struct ClosedBatch {
     /// The writes to the timer rows. Once they are in RocksDB, they are added to the group's
     /// in-memory `ExpiryIndex`.
     pub timers: Overlay,
+    /// Whether the group may have had timers before the write. A search that sees a written split
+    /// drops the child's timers from the parent's index, possibly before the child is created.
+    pub group_had_timers: bool,
     pub uses_pages: bool,
     pub has_redis_traffic: bool,
     idempotency_bytes: u64,
@@ -308,7 +312,7 @@ impl SharedGroupState {
         if has_timers && closed.split_off.is_some() {
             index.on_split(&closed.descriptor.key_range.end);
         }
-        has_timers
+        has_timers || closed.group_had_timers
     }
 }
 

@@ -100,8 +100,10 @@ impl ExpiryIndex {
         }
     }
 
-    pub fn on_apply_batch_closed(&mut self) {
+    /// Returns `earliest_due()`.
+    pub fn on_apply_batch_closed(&mut self) -> u64 {
         self.closed_batch_due = std::mem::replace(&mut self.open_batch_due, NEVER);
+        self.earliest_due()
     }
 
     /// Adds the timers of the closed apply batch, which are now readable in RocksDB. Returns
