@@ -666,8 +666,9 @@ impl Store {
         self.write_state(group, &descriptor, applied, log_base)?;
         let apply_state = ApplyState::load(&self.database, descriptor.clone(), applied)?;
         writer.closed_batches.clear();
-        self.apply_states.insert(group, apply_state);
+        // Publish first. Otherwise a search could fill the new expiry index from the old rows.
         self.published.lock().install(group, descriptor, applied);
+        self.apply_states.insert(group, apply_state);
         Ok(())
     }
 
