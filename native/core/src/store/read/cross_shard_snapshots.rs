@@ -34,11 +34,18 @@ impl CrossShardSnapshots {
     /// Adds the current state of `group` to a cross-shard snapshot, which is created if the id is
     /// new. That state stays readable even if the group is split or removed. Returns the locks on
     /// its keys.
+    ///
+    /// Fails with `WrongShard` while a split is written but not yet published, because the caller
+    /// detects splits by the published key range.
     pub fn pin(&self, snapshot_id: u64, group: u32) -> Result<Vec<TxnLockInfo>, StoreError> {
         let snapshot = self.published.snapshot(group)?;
         let descriptor = snapshot.descriptor();
         let locks = descriptor.txn_locks.prepared_infos();
         let key_range = &descriptor.key_range;
+        let published = self.published.descriptor(group);
+        if published.is_none_or(|published| published.key_range != *key_range) {
+            return Err(StoreError::WrongShard);
+        }
         let position = (key_range.system, key_range.start.clone());
         self.by_id
             .lock()
