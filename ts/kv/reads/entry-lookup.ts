@@ -193,8 +193,10 @@ export class EntryLookup {
   #readShard(read: ShardRead, flags: number): EntryReader | undefined {
     const batch = this.#encode(read.keys, flags);
     if (batch === undefined) return undefined;
+    // The executed index, which a stale read requires, can briefly be behind a write that was acknowledged.
+    if (read.freshness.kind === 'stale' && !this.#applyAcknowledgedWrites(read)) return undefined;
     let bytes = this.#readIntoOutput(read, batch);
-    if (bytes === 0 && read.freshness.kind !== 'leased' && this.#applyAcknowledgedWrites(read))
+    if (bytes === 0 && read.freshness.kind === 'soleVoter' && this.#applyAcknowledgedWrites(read))
       bytes = this.#readIntoOutput(read, batch);
     this.#resultBytesLeft -= bytes;
     if (bytes === 0 || this.#resultBytesLeft < 0) return undefined;
