@@ -32,12 +32,15 @@ pub(crate) struct Group {
     durable: Mutex<DurableTracker>,
     /// (index, encoded Raft configuration) pairs in ascending order: the latest applied
     /// configuration, followed by those not yet applied.
-    confs: Mutex<Vec<(u64, Vec<u8>)>>,
+    confs: Mutex<Vec<IndexedConf>>,
 }
 
 /// Maximum number of configurations kept per group. Few are needed, because each membership change
 /// waits for the previous one.
 const CONFS_MAX: usize = 16;
+
+/// A log index, and the encoded configuration that starts there.
+pub(crate) type IndexedConf = (u64, Vec<u8>);
 
 /// Derives a group's durable `index` from WAL sequence numbers. `in_flight` holds (WAL sequence
 /// number, last index) for each of this group's submissions that is not yet known to be durable.
@@ -94,13 +97,16 @@ impl Group {
         }
     }
 
-    /// Returns the latest configuration at or before `index`.
-    pub fn conf_at(&self, index: u64) -> Option<(u64, Vec<u8>)> {
+    /// Calls `pin`, which returns some state of the group and its applied index. Returns that state
+    /// with the configuration at its index, which `record_conf` cannot drop in between.
+    pub fn pin_with_conf<T, E>(
+        &self,
+        pin: impl FnOnce() -> Result<(T, u64), E>,
+    ) -> Result<(T, Option<IndexedConf>), E> {
         let confs = self.confs.lock();
-        confs
-            .iter()
-            .rfind(|(conf_index, _)| *conf_index <= index)
-            .cloned()
+        let (state, index) = pin()?;
+        let conf = confs.iter().rfind(|(conf_index, _)| *conf_index <= index);
+        Ok((state, conf.cloned()))
     }
 
     /// Resets the group to the state of an installed snapshot, or to the initial state that a shard
@@ -108,7 +114,7 @@ impl Group {
     pub fn reset_to_snapshot(
         &self,
         applied: &AppliedPosition,
-        conf: Option<(u64, Vec<u8>)>,
+        conf: Option<IndexedConf>,
         last_index: u64,
     ) {
         {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use super::stream::stream_lost;
 use crate::engine::error::EngineError;
-use crate::engine::groups::Groups;
+use crate::engine::groups::{Groups, IndexedConf};
 use crate::engine::store_slot::StoreSlot;
 use crate::snapshot::{Header, SnapshotId, SnapshotKind};
 use crate::store::{Export, KeyRange};
@@ -43,6 +43,18 @@ impl Exporter {
         group: u32,
         cross_shard_snapshot_id: Option<u64>,
     ) -> Result<(Header, Export), EngineError> {
+        let pin = || self.pin(group, cross_shard_snapshot_id);
+        let (export, conf) = self.groups.get_or_create(group).pin_with_conf(pin)?;
+        self.started_count += 1;
+        Ok((self.build_header(group, &export, conf), export))
+    }
+
+    /// Returns the state to export, and its applied index.
+    fn pin(
+        &self,
+        group: u32,
+        cross_shard_snapshot_id: Option<u64>,
+    ) -> Result<(Export, u64), EngineError> {
         let export = match cross_shard_snapshot_id {
             Some(id) => self
                 .store
@@ -55,8 +67,8 @@ impl Exporter {
                 EngineError::bad_request(message)
             }),
         }?;
-        self.started_count += 1;
-        Ok((self.build_header(group, &export), export))
+        let index = export.applied().index;
+        Ok((export, index))
     }
 
     /// Returns the approximate size of the group's keys and values on disk.
@@ -65,7 +77,7 @@ impl Exporter {
         size.map_or(0, |(_, bytes)| bytes)
     }
 
-    fn build_header(&self, group: u32, export: &Export) -> Header {
+    fn build_header(&self, group: u32, export: &Export, conf: Option<IndexedConf>) -> Header {
         let applied = export.applied();
         let KeyRange { start, end, system } = export.key_range().clone();
         Header {
@@ -81,7 +93,7 @@ impl Exporter {
             unix_time: applied.real_time.unix_time,
             revision: applied.revision,
             next_revision: applied.revision + 1,
-            conf: self.groups.get_or_create(group).conf_at(applied.index),
+            conf,
             start,
             end,
             system,
