@@ -137,8 +137,10 @@ impl ReadPool {
         scratch: &mut Vec<u8>,
         mode: ReadMode<'_>,
     ) -> Result<Output, EngineError> {
+        // The guard keeps a discard from swapping the store between the snapshot and the reads.
+        let store = self.store.get();
         // `None` if the group has no state on this node.
-        let snapshot = self.store.get().read_snapshot(group);
+        let snapshot = store.read_snapshot(group);
         scratch.clear();
         let mut unserved = Vec::new();
         let mut largest_response = FRAME_HEADER_BYTES;

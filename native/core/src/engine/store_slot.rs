@@ -59,6 +59,8 @@ impl StoreFiles {
     pub fn open_placeholder(&self) -> Result<Store, StoreError> {
         let options = StoreOptions {
             memory_disk: Some(MemoryDisk::new()?),
+            // A read that was queued before the swap must not get a token of the old store.
+            random_seed: !self.options.random_seed,
             ..self.options.clone()
         };
         Store::open(Path::new("placeholder"), &self.owner, options)
