@@ -421,7 +421,8 @@ impl Database {
     pub(super) fn unflushed_bytes_by_family(&self) -> [u64; 2] {
         self.families().map(|family| {
             // An empty memtable still reports a nonzero size.
-            match self.family_property(family, properties::NUM_ENTRIES_ACTIVE_MEM_TABLE) {
+            let active = self.family_property(family, properties::NUM_ENTRIES_ACTIVE_MEM_TABLE);
+            match active + self.family_property(family, properties::NUM_IMMUTABLE_MEM_TABLE) {
                 0 => 0,
                 _ => self.family_property(family, properties::CUR_SIZE_ALL_MEM_TABLES),
             }
