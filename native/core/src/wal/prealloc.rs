@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use super::WalError;
 use super::layout::{spare_path, temporary_path};
-use super::state::{Segment, SharedState, Spare};
+use super::state::{Segment, SharedState, Spare, State};
 use super::types::{DISK_FULL_RETRY, PAGE_BYTES, WalOptions};
 use crate::debug_invariant;
 use crate::sys::{self, File, FileShrinker, FileSystem, IO_CHUNK_BYTES, OpenMode};
@@ -166,7 +166,8 @@ impl Preallocator {
     fn free_space_for_store(&mut self, shared: &SharedState) -> Result<bool, WalError> {
         let (retired, large_spares) = {
             let mut state = shared.state.lock();
-            let is_large = |spare: &mut Spare| spare.bytes > SMALL_SEGMENT_BYTES;
+            let small_bytes = small_spare_bytes(&state);
+            let is_large = |spare: &mut Spare| spare.bytes > small_bytes;
             (
                 std::mem::take(&mut state.retired),
                 state.spares.extract_if(.., is_large).collect::<Vec<_>>(),
@@ -282,8 +283,7 @@ impl Preallocator {
     /// Prepares a small spare in a single call, for a disk that has no space for a normal one.
     /// Succeeds without a spare if the small one does not fit either.
     pub fn prepare_small(&mut self, shared: &SharedState) -> Result<(), WalError> {
-        let min_bytes = shared.state.lock().min_segment_bytes();
-        let bytes = SMALL_SEGMENT_BYTES.max(2 * min_bytes);
+        let bytes = small_spare_bytes(&shared.state.lock());
         if bytes >= self.options.segment_bytes {
             return Ok(());
         }
@@ -297,7 +297,7 @@ impl Preallocator {
         let result = prepared
             .and_then(|partial| self.add_spare(shared, number, &partial.path, partial.file, bytes));
         // A small spare does not end the disk-full state, but `add_spare` has cleared the flag.
-        shared.state.lock().disk_full = true;
+        shared.report_disk_full();
         match result {
             Err(error) if error.is_resource_exhausted() => self.remove_temporary(number),
             result => result,
@@ -387,6 +387,11 @@ fn remove_if_exists(fs: &dyn FileSystem, path: &Path) -> Result<(), WalError> {
     Ok(())
 }
 
+/// Returns the size of the spare that is kept on a full disk. Many groups or a large record raise it.
+fn small_spare_bytes(state: &State) -> u64 {
+    SMALL_SEGMENT_BYTES.max(2 * state.min_segment_bytes())
+}
+
 impl PartialSpare {
     /// Writes and syncs the next chunk of zeros.
     fn zero_next_chunk(mut self) -> Result<PartialSpare, WalError> {
@@ -407,7 +412,6 @@ mod tests {
     use super::*;
     use crate::sys::{Fault, MemoryFileSystem};
     use crate::wal::layout::segment_path;
-    use crate::wal::state::State;
 
     const DIR: &str = "/log";
 
