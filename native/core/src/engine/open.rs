@@ -128,7 +128,7 @@ fn preserving_tables(
         // only copy of the data if the manifest was truncated.
         (Err(error), Some(kept)) if is_disk_full(&error) => Err(EngineError::detailed(
             error.code,
-            "cannot open the store on a full disk",
+            "cannot open the data directory on a full disk",
             &error.message,
             &format!(
                 "to free space, move {} to another disk, and keep it until the node serves",

@@ -56,9 +56,10 @@ pub(super) fn startup_error(dir: &Path, action: &str, error: EngineError) -> Eng
     .with_errno(error.errno)
 }
 
-/// Also recognizes a full disk while a directory is being opened, which is reported as ERAFT_IO.
+/// The code does not tell: a start reports a full disk as ERAFT_IO, and ERAFT_DISK_FULL also covers
+/// exhausted file descriptors.
 pub(super) fn is_disk_full(error: &EngineError) -> bool {
-    error.code == ErrorCode::DiskFull || matches!(error.errno, Some(libc::ENOSPC | libc::EDQUOT))
+    matches!(error.errno, Some(libc::ENOSPC | libc::EDQUOT))
 }
 
 /// Returns the names in a directory, which may be missing.
