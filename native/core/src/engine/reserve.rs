@@ -238,7 +238,7 @@ impl DiskSpace {
             unflushed_bytes,
         };
         // The WAL preallocates its segments, which must not take much of a small or nearly full
-        // disk. Limit each to four table files, and to an eighth of the free space.
+        // disk. Limit each to about four table files, or an eighth of the free space.
         self.wal
             .limit_segments((4 * space.file_bytes_max()).min(free_bytes / 8));
         !self.has_room() || reserve_file_bytes < self.file_target_bytes()

@@ -28,8 +28,8 @@ pub struct WalOptions {
     /// Size of the tail, which serves replication and apply. Records that are not durable yet are
     /// kept even above this limit.
     pub tail_bytes: usize,
-    /// Only a frame's first record may take its body beyond this size. This bounds the time that a
-    /// vote waits for the write in progress.
+    /// Records after a frame's first are added only while its body stays within this size. This
+    /// bounds the time that a vote waits for the write in progress.
     pub frame_bytes_max: usize,
     /// If true, background threads write frames and prepare segments. If false, the caller must
     /// call `Wal::step`.

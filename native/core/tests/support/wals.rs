@@ -43,7 +43,7 @@ pub fn default_options() -> WalOptions {
         // How long the writer thread, if there is one, spins before it sleeps.
         busy_poll: Duration::from_micros(500),
         salt: new_salt(),
-        // With an empty list, a corrupted WAL fails to open instead of being truncated.
+        // With `None`, a corrupted WAL fails to open instead of being truncated.
         repair_groups: None,
         clock_micros: Arc::new(|| 0),
     }

@@ -14,7 +14,7 @@
 //!          only reduce the credit.
 //! Assumes: when log time has fallen behind real time, as after a suspend, so that `unix_time` is
 //!          too low by more than the clock tolerance, the leader appends a no-op record before any
-//!          other command (ts/multiraft/log/proposals.ts).
+//!          other command (ts/multiraft/log/proposer.ts).
 //! Tested:  tests/store/downtime.rs; test/sim/scenarios/downtime.test.ts
 
 use crate::bytes::{nonzero, split_u64};
