@@ -76,6 +76,7 @@ export class MessageReader {
   /** Stops delivering frames. */
   stop(): void {
     this.#stopped = true;
+    this.#bufferedBytes = 0; // A protocol error may have left the buffer full.
   }
 
   /** Parses `bytes` new bytes that were written to `freeSpace()`. @throws WebSocketProtocolError */
