@@ -120,7 +120,7 @@ export class ClientLifecycle implements ChannelListener {
 
   /**
    * Ends the calls of `elect`, and returns how long that took. Their locks stay held until their callbacks have ended,
-   * so that no callback overlaps with its successor in another client.
+   * for at most `timeoutMs`, so that no callback overlaps with its successor in another client.
    */
   async #resign(timeoutMs: number): Promise<number> {
     const clock = this.#keepAliveClock;

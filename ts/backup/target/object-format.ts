@@ -99,6 +99,8 @@ export function paddingBytes({ name, bytes }: StoredObject): number {
 //   header   magic (8 bytes), length of the positions u32, checksum of the positions u32, positions
 //   body     the backup file, padding
 //   trailer  length of the padding u32, checksum of everything between the header and this field u32
+//
+// Both checksums also cover the object's name.
 const MAGIC = Buffer.from('ERAFTOB2');
 const FIXED_HEADER_BYTES = 16;
 const POSITIONS_BYTES_MAX = 16 * MiB;

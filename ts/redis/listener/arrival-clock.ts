@@ -1,5 +1,6 @@
 // The clock with which a node's listener threads answer TIME and give scripts their arrival times. Clients use the
-// replies of TIME as unique names, so each reading is greater than the last, even if it runs ahead of the wall clock.
+// replies of TIME as unique names, so each reading is greater than the last, unless the wall clock is set back by more
+// than a second.
 import type { SharedNumber } from '../../base/shared-numbers.js';
 
 /**
