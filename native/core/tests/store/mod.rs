@@ -25,5 +25,6 @@ mod scan_snapshots;
 mod sessions;
 mod split;
 mod split_model;
+mod split_races;
 mod transact;
 mod txn;

@@ -24,7 +24,7 @@ pub struct GroupLog {
     /// The index before the first of `records`.
     base_index: u64,
     pub builder: LogBuilder,
-    records: Vec<Vec<u8>>,
+    pub records: Vec<Vec<u8>>,
 }
 
 impl GroupLog {
