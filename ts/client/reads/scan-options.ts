@@ -55,7 +55,7 @@ export const SNAPSHOT_SCAN_OPTION_NAMES = [
 ];
 const OPTION_NAMES = [...new Set([...SNAPSHOT_SCAN_OPTION_NAMES, 'snapshot', ...READ_OPTION_NAMES])];
 
-export function parseScanOptions(
+export function resolveScanOptions(
   codec: EntryCodec<unknown, unknown>,
   options: (ScanOptions<unknown> & { [QUERY]?: Uint8Array }) | undefined,
   defaultTimeoutMs: number,

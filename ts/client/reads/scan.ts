@@ -22,7 +22,7 @@ import type { Shard } from '../shard-map.js';
 import { snapshotLost } from '../single-request.js';
 import { CrossShardSnapshotHandle } from './cross-shard-snapshot.js';
 import { encodeScanCursor } from './scan-cursor.js';
-import { parseScanOptions, type ScanPlan, SNAPSHOT_SCAN_OPTION_NAMES } from './scan-options.js';
+import { resolveScanOptions, type ScanPlan, SNAPSHOT_SCAN_OPTION_NAMES } from './scan-options.js';
 
 /** The number of entries that `Scan.page` returns if the scan has no limit. */
 const PAGE_LIMIT_DEFAULT = 100;
@@ -138,7 +138,7 @@ export class Scanner {
     // The options are parsed now, so that the caller can reuse its buffers.
     const getPlan = deferException(() => {
       if (explicit !== undefined) validateOptionNames('a scan of a snapshot', options, SNAPSHOT_SCAN_OPTION_NAMES);
-      return parseScanOptions(codec, options, this.#deps.timeoutMs);
+      return resolveScanOptions(codec, options, this.#deps.timeoutMs);
     });
     const rawPages = () => this.#scanPages(getPlan(), explicit);
     const decode = (entry: RawEntry) =>
@@ -194,7 +194,7 @@ export class Scanner {
     options: SnapshotOptions<unknown> | undefined,
   ): Promise<Snapshot<Entry<K, V>, K>> {
     validateOptionNames('snapshot', options, [...BOUNDS, ...CALL_OPTION_NAMES]);
-    const { range, timeoutMs, signal } = parseScanOptions(codec, options, this.#deps.timeoutMs);
+    const { range, timeoutMs, signal } = resolveScanOptions(codec, options, this.#deps.timeoutMs);
     this.#deps.lifecycle.assertOpen();
     const request = { ranges: [range], isShortLived: false, deadline: this.#deps.clock.now() + timeoutMs, signal };
     const handle = range === EMPTY_RANGE ? undefined : await CrossShardSnapshotHandle.open(this.#deps, request);
