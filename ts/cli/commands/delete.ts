@@ -10,7 +10,7 @@ import {
   hexKeyOption,
   keyFromArgument,
   type RangeFlags,
-  rangeFromOptions,
+  rangeFromFlags,
   rejectUnsetBound,
   tupleKeyOption,
 } from './key-options.js';
@@ -45,7 +45,7 @@ async function reportDeleted(result: { count: number; revision?: number }, flags
 }
 
 async function deleteRange(flags: DeleteFlags, io: Io): Promise<ExitCode> {
-  const range = flags.all === true ? { gte: '' } : rangeFromOptions(flags);
+  const range = flags.all === true ? { gte: '' } : rangeFromFlags(flags);
   if (flags.yes !== true && !(io.stdin.isTTY === true && io.stderr.isTTY === true)) {
     throw new UsageError(
       'deleting a range of keys needs a confirmation',
@@ -55,7 +55,7 @@ async function deleteRange(flags: DeleteFlags, io: Io): Promise<ExitCode> {
   }
   return withClient(flags, io, async (client) => {
     if (flags.yes !== true) {
-      const count = await client.count(rangeFromOptions(flags)).catch((error: unknown) => {
+      const count = await client.count(rangeFromFlags(flags)).catch((error: unknown) => {
         throw explainForbiddenRange(error, flags);
       });
       if (count === 0) return reportDeleted({ count }, flags, io);

@@ -15,7 +15,7 @@ import {
   explainForbiddenRange,
   hexKeyOption,
   type KeyPrefixFlags,
-  prefixFromOptions,
+  prefixFromFlags,
   tupleKeyOption,
 } from './key-options.js';
 
@@ -92,7 +92,7 @@ async function exportKeys(argument: string | undefined, flags: ExportFlags, io: 
   if (file === '-' && flags.resume)
     throw new UsageError('--resume needs a file', 'standard output cannot be read back', 'name the file of the export');
   const output = file === '-' ? undefined : resolveOutputFile(file, flags);
-  const prefix = prefixFromOptions(flags);
+  const prefix = prefixFromFlags(flags);
   const run = (client: Client): Promise<void> => {
     const exporter = new Exporter(client, client.clusterId, prefix);
     return output === undefined ? exportToStdout(exporter, io) : exportToFile(exporter, output, flags, io);

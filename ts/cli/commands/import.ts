@@ -15,7 +15,7 @@ import { showProgress } from '../transfer/progress.js';
 import type { ImportSource } from '../transfer/source.js';
 import { resolveSourceServer, type SourceServerFlags } from '../transfer/source-server.js';
 import { addClientFlags, type ClientFlags, resolveTimeout, withClient } from './client-options.js';
-import { addPrefixFlag, hexKeyOption, type KeyPrefixFlags, prefixFromOptions, tupleKeyOption } from './key-options.js';
+import { addPrefixFlag, hexKeyOption, type KeyPrefixFlags, prefixFromFlags, tupleKeyOption } from './key-options.js';
 
 /** Long enough for an import to outlast an election or a write stall. */
 const TIMEOUT_MS = 30_000;
@@ -29,7 +29,7 @@ interface ImportFlags extends ClientFlags, KeyPrefixFlags, LossFlags, SourceServ
 }
 
 async function createSource(name: string, flags: ImportFlags, io: Io, losses: Losses): Promise<ImportSource> {
-  const prefix = prefixFromOptions(flags);
+  const prefix = prefixFromFlags(flags);
   const selection = { prefix, resume: flags.resume };
   if (URL_PATTERN.test(name)) {
     const server = resolveSourceServer(name, flags, io.environment, resolveTimeout(flags, io, TIMEOUT_MS));
@@ -71,7 +71,7 @@ async function requireEmptyRanges(kv: Client, { ranges }: ImportSource): Promise
 
 /** Adds the import to the cluster's event log, so that an operator can find the time before keys were replaced. */
 async function recordOverwriteEvent({ cluster }: Client, flags: ImportFlags): Promise<void> {
-  const prefix = prefixFromOptions(flags).toString('base64');
+  const prefix = prefixFromFlags(flags).toString('base64');
   await cluster.controlBackup({ type: 'import', prefix }).catch((error: unknown) => {
     // The source may have only keys that this user can write, although the selection is wider.
     if (!EraftError.is(error) || error.code !== 'ERAFT_FORBIDDEN') throw error;

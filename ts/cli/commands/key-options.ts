@@ -86,8 +86,13 @@ export function addPrefixFlag(command: CliCommand): CliCommand {
   return command.option('--prefix <prefix>', 'only keys that start with this', rejectRepetition);
 }
 
-/** Returns the bytes of an optional --prefix. It refuses the values that an unset shell variable produces. */
-export function prefixFromOptions(flags: RangeFlags): Buffer {
+/**
+ * Returns the bytes of an optional --prefix. It refuses the values that an unset shell variable produces.
+ *
+ * Export headers, resume positions and the event log identify a selection by these bytes alone. So unlike in
+ * `rangeFromFlags`, a tuple prefix has no upper bound: `["ada"]` also selects a string that continues "ada" with \0.
+ */
+export function prefixFromFlags(flags: KeyPrefixFlags): Buffer {
   const { prefix } = flags;
   if (prefix === undefined) return Buffer.alloc(0);
   if (prefix === '') throw invalidValue('--prefix', prefix, 'it is empty', 'omit the option to select every key');
@@ -101,7 +106,7 @@ export function addRangeFlags(command: CliCommand): CliCommand {
     .option('--to <key>', 'only keys less than this key', rejectRepetition);
 }
 
-export function rangeFromOptions(flags: RangeFlags): RangeOptions {
+export function rangeFromFlags(flags: RangeFlags): RangeOptions {
   const options: ScanOptions = {};
   if (flags.prefix !== undefined) options.prefix = keyFromArgument(flags.prefix, flags);
   if (flags.from !== undefined) options.gte = keyFromArgument(flags.from, flags);

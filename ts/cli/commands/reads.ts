@@ -17,7 +17,7 @@ import {
   type KeyFlags,
   keyFromArgument,
   type RangeFlags,
-  rangeFromOptions,
+  rangeFromFlags,
   tupleKeyOption,
 } from './key-options.js';
 import { integerArgument } from './number-options.js';
@@ -102,7 +102,7 @@ async function get(keyText: string, flags: ReadFlags, io: Io): Promise<ExitCode>
 }
 
 function parseScanOptions(flags: ScanFlags): ScanOptions {
-  const options: ScanOptions = { ...parseReadOptions(flags), ...rangeFromOptions(flags) };
+  const options: ScanOptions = { ...parseReadOptions(flags), ...rangeFromFlags(flags) };
   if (flags.limit !== undefined) options.limit = integerArgument('--limit', flags.limit, 1);
   if (flags.reverse === true) options.reverse = true;
   if (flags.keysOnly === true) options.keysOnly = true;
@@ -148,7 +148,7 @@ async function scan(flags: ScanFlags, io: Io): Promise<void> {
 }
 
 async function count(flags: ScanFlags, io: Io): Promise<void> {
-  const options = { ...parseReadOptions(flags), ...rangeFromOptions(flags), snapshot: flags.snapshot === true };
+  const options = { ...parseReadOptions(flags), ...rangeFromFlags(flags), snapshot: flags.snapshot === true };
   const total = await withClient(flags, io, (client) => client.count(options)).catch((error: unknown) => {
     throw explainForbiddenRange(error, flags);
   });

@@ -16,7 +16,7 @@ import {
   hexKeyOption,
   keyFromArgument,
   type RangeFlags,
-  rangeFromOptions,
+  rangeFromFlags,
   tupleKeyOption,
 } from './key-options.js';
 import { type EncodingFlags, outputEncodingFromOptions } from './value-options.js';
@@ -55,7 +55,7 @@ function reportOutages(client: Client, { stderr }: Io): void {
 async function watch(key: string | undefined, flags: WatchFlags, io: Io): Promise<void> {
   const encoding = outputEncodingFromOptions(flags);
   const formatBatch = encoding === 'json' ? formatJsonBatch : textBatchFormatter(new ColumnFormatter(io, encoding));
-  const options: WatchOptions = { ...rangeFromOptions(flags), initial: flags.initial, cursor: flags.cursor };
+  const options: WatchOptions = { ...rangeFromFlags(flags), initial: flags.initial, cursor: flags.cursor };
   if (key !== undefined) options.key = keyFromArgument(key, flags);
   await withClient(flags, io, async (client) => {
     reportOutages(client, io);
