@@ -133,6 +133,22 @@ test('a diverged follower is reported, serves nothing even after a restart, and 
   assert.equal((await harness.runUntilDone(cluster.rebuild(1, 3))).archive, undefined);
 });
 
+test('two requests for the same rebuild both receive its outcome, and the later poll starts no new rebuild', async () => {
+  await using harness = await open(7102);
+  await harness.runUntilDone(harness.cluster.lead(1));
+  alter(harness, 3, '2');
+  const { consistencyChecker } = harness.sim.node(1).multiRaft ?? assert.fail();
+  const poll = (id: number) => consistencyChecker.poll(replicaOf(harness, 1), { type: 'rebuild', id, node: 3 });
+  let reply = poll(1);
+  poll(2);
+  await harness.runUntil(() => {
+    if (reply?.check === undefined) reply = poll(1);
+    return reply?.check !== undefined;
+  }, 'the rebuild');
+  assert.deepEqual(await check(harness, 5_000), ['1 consistent'], 'the unfetched outcome delays no other request');
+  assert.deepEqual(poll(2), reply);
+});
+
 test('a diverged leader transfers leadership, and withholds the results of its writes', async () => {
   await using harness = await open(7103);
   const { sim, cluster } = harness;

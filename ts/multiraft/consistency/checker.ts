@@ -61,8 +61,11 @@ export interface ConsistencyCheckerOptions {
   readonly fail: (error: unknown) => void;
 }
 
-/** An operator's request. A stored rebuild that the leader has resumed has no id. */
-type OperatorRequest = ConsistencyRequest | { type: 'rebuild'; node: number; id?: undefined; from: number | undefined };
+/** Why an operation runs. An operator requests a `check` or a `rebuild`, and the leader resumes a stored `rebuild`. */
+type Purpose =
+  | { readonly type: 'backgroundCheck' }
+  | { readonly type: 'check' }
+  | { readonly type: 'rebuild'; readonly node: number; readonly from?: number | undefined };
 
 /** A procedure on a group that this node leads. */
 interface Operation {
@@ -70,8 +73,9 @@ interface Operation {
   readonly term: number;
   readonly procedure: Procedure;
   readonly steps: Steps<ShardCheck | undefined>;
-  /** Undefined for a background check. */
-  request: OperatorRequest | undefined;
+  readonly purpose: Purpose;
+  /** The ids of the requests that wait for the outcome. */
+  readonly pollers: Set<number>;
   lastPolledAt: number;
   outcome?: ShardCheck | EraftError | undefined;
 }
@@ -82,6 +86,8 @@ export class ConsistencyChecker {
   readonly #procedureOptions: ProcedureOptions;
   readonly #localTasks: LocalTasks;
   readonly #operations = new Map<number, Operation>();
+  /** Rebuilds whose outcome only some of their pollers have fetched. They do not delay the group's next operation. */
+  readonly #partlyReported = new Set<Operation>();
   /** The earliest time of each replica's next background check. */
   readonly #retryAt = new WeakMap<Replica, number>();
   readonly #rebuildBackoff = new WeakMap<Replica, { readonly attempts: number; readonly until: number }>();
@@ -136,17 +142,34 @@ export class ConsistencyChecker {
    * @throws EraftError if the request has failed.
    */
   poll(replica: Replica, request: ConsistencyRequest): ConsistencyReply {
-    let operation = this.#operations.get(replica.groupId);
-    if (operation?.request === undefined) operation = this.#start(replica, request);
-    if (operation.outcome === undefined && isSameRebuild(operation.request, request)) operation.request = request;
-    if (operation.request?.id !== request.id) {
+    const finished = [...this.#partlyReported].find((each) => each.replica === replica && each.pollers.has(request.id));
+    if (finished !== undefined) return this.#report(finished, request);
+    const current = this.#urgentOperation(replica);
+    const operation = current ?? this.#start(replica, request);
+    if (current === undefined || canJoin(current, request)) operation.pollers.add(request.id);
+    if (!operation.pollers.has(request.id)) {
       this.#storeIfRebuild(replica, request);
       return {};
     }
     operation.lastPolledAt = this.#options.clock.now();
     this.#advance(operation);
-    const { outcome, procedure } = operation;
-    if (outcome !== undefined) this.#drop(operation);
+    if (operation.outcome === undefined) return { archive: operation.procedure.archive };
+    this.#drop(operation);
+    return this.#report(operation, request);
+  }
+
+  /** Returns the group's operation, unless it is a background check, which any other operation replaces. */
+  #urgentOperation({ groupId }: Replica): Operation | undefined {
+    const operation = this.#operations.get(groupId);
+    return operation?.purpose.type === 'backgroundCheck' ? undefined : operation;
+  }
+
+  /** Returns or throws the outcome of a finished operation, and keeps it for the other pollers. */
+  #report(operation: Operation, request: ConsistencyRequest): ConsistencyReply {
+    const { outcome, procedure, pollers } = operation;
+    pollers.delete(request.id);
+    if (pollers.size > 0) this.#partlyReported.add(operation);
+    else this.#partlyReported.delete(operation);
     if (outcome instanceof EraftError) throw outcome;
     return { check: outcome, archive: procedure.archive };
   }
@@ -160,10 +183,12 @@ export class ConsistencyChecker {
     this.#localTasks.tick(now);
     for (const operation of this.#operations.values()) {
       this.#advance(operation);
-      const { request, outcome, lastPolledAt } = operation;
-      const isAwaited = request?.id !== undefined && now - lastPolledAt <= ABANDONED_MS;
-      if (!isAwaited && (outcome !== undefined || request?.type === 'check')) this.#drop(operation);
+      const { purpose, pollers, outcome, lastPolledAt } = operation;
+      const isAwaited = pollers.size > 0 && now - lastPolledAt <= ABANDONED_MS;
+      if (!isAwaited && (outcome !== undefined || purpose.type === 'check')) this.#drop(operation);
     }
+    for (const operation of this.#partlyReported)
+      if (now - operation.lastPolledAt > ABANDONED_MS) this.#partlyReported.delete(operation);
     if (now >= this.#nextResumeAt) this.#resumeRebuilds(now);
     if (now >= this.#nextStartAt) this.#startDueCheck(now);
   }
@@ -171,11 +196,14 @@ export class ConsistencyChecker {
   stop(): void {
     this.#localTasks.stop();
     this.#operations.clear();
+    this.#partlyReported.clear();
   }
 
   /** Stores a rebuild that has to wait for another operation, which may take longer than its caller waits. */
   #storeIfRebuild(replica: Replica, request: ConsistencyRequest): void {
-    if (request.type !== 'rebuild' || !replica.changes.isEmpty) return;
+    if (request.type !== 'rebuild') return;
+    // Each poll would add another copy to a queue that is not advancing, and fill it. A later poll stores the rebuild.
+    if (!replica.changes.isEmpty) return;
     replica.changes.request(
       rebuildChange(replica, request.node, request.from),
       /* isWanted */ () => true,
@@ -189,7 +217,7 @@ export class ConsistencyChecker {
     this.#nextResumeAt = now + RESUME_INTERVAL_MS;
     for (const replica of this.#options.scheduler.all) {
       if (!replica.isEstablishedLeader || replica.isQuarantined) continue;
-      if (this.#operations.get(replica.groupId)?.request === undefined) this.#resumeRebuild(replica, now);
+      if (this.#urgentOperation(replica) === undefined) this.#resumeRebuild(replica, now);
     }
   }
 
@@ -214,7 +242,7 @@ export class ConsistencyChecker {
     const { checkIntervalMs, scheduler, unixMs } = this.#options;
     this.#nextStartAt = now + this.#limitDelay(START_INTERVAL_MS);
     if (checkIntervalMs === 0) return;
-    if ([...this.#operations.values()].some(({ request }) => request === undefined)) return;
+    if ([...this.#operations.values()].some(({ purpose }) => purpose.type === 'backgroundCheck')) return;
     const nowUnixMs = unixMs();
     const [next] = [...scheduler.all]
       .filter(
@@ -228,21 +256,29 @@ export class ConsistencyChecker {
       }))
       .filter(({ ageMs, retryAt }) => ageMs > DUE_FRACTION * checkIntervalMs && now >= retryAt)
       .sort((a, b) => a.retryAt - b.retryAt || b.ageMs - a.ageMs);
-    if (next !== undefined) this.#advance(this.#start(next.replica, /* request */ undefined));
+    if (next !== undefined) this.#advance(this.#start(next.replica, { type: 'backgroundCheck' }));
   }
 
-  #start(replica: Replica, request: OperatorRequest | undefined): Operation {
+  #start(replica: Replica, purpose: Purpose): Operation {
     const previous = this.#operations.get(replica.groupId);
     if (previous !== undefined) this.#drop(previous);
-    const procedure = new Procedure(this.#procedureOptions, replica, /* isUrgent */ request !== undefined);
-    const steps = request?.type === 'rebuild' ? procedure.rebuild(request.node, request.from) : procedure.check();
+    const procedure = new Procedure(this.#procedureOptions, replica, /* isUrgent */ purpose.type !== 'backgroundCheck');
+    const steps = purpose.type === 'rebuild' ? procedure.rebuild(purpose.node, purpose.from) : procedure.check();
     const lastPolledAt = this.#options.clock.now();
-    if (request?.type === 'rebuild') {
+    if (purpose.type === 'rebuild') {
       const { attempts = 0 } = this.#rebuildBackoff.get(replica) ?? {};
       const until = lastPolledAt + Math.min(REBUILD_DELAY_MS * 2 ** attempts, RETRY_DELAY_MS);
       this.#rebuildBackoff.set(replica, { attempts: attempts + 1, until });
     }
-    const operation = { replica, term: replica.term, procedure, steps, request, lastPolledAt };
+    const operation = {
+      replica,
+      term: replica.term,
+      procedure,
+      steps,
+      purpose,
+      pollers: new Set<number>(),
+      lastPolledAt,
+    };
     this.#operations.set(replica.groupId, operation);
     return operation;
   }
@@ -277,6 +313,8 @@ export class ConsistencyChecker {
   }
 }
 
-function isSameRebuild(a: OperatorRequest | undefined, b: OperatorRequest): boolean {
-  return a?.type === 'rebuild' && b.type === 'rebuild' && a.node === b.node && a.from === b.from;
+/** Returns true if the operation is still running, and is the rebuild that `request` asks for. */
+function canJoin({ purpose, outcome }: Operation, request: ConsistencyRequest): boolean {
+  if (outcome !== undefined || purpose.type !== 'rebuild' || request.type !== 'rebuild') return false;
+  return purpose.node === request.node && purpose.from === request.from;
 }
