@@ -1,6 +1,6 @@
 // What the read and write pipelines have in common. A *pipeline* batches, sends and retries requests for one Raft
 // group. All pipelines share the client's queue and the connection, so a group that does not respond must not use up
-// either. `Pipeline.admit` protects the queue, and flow-control.ts protects the connection.
+// either. `Pipeline.noteWaitOrThrow` protects the queue, and flow-control.ts protects the connection.
 import { Backoff, type BackoffOptions } from '../base/backoff.js';
 import { EraftError } from '../base/errors.js';
 import type { Call } from './call.js';
@@ -95,7 +95,7 @@ export abstract class Pipeline {
    * Records that a call waits for this pipeline. Throws ERAFT_OVERLOADED if the pipeline is stalled and the client's
    * queue is half full, which leaves the other half to other shards.
    */
-  admit(isQueueHalfFull: boolean): void {
+  noteWaitOrThrow(isQueueHalfFull: boolean): void {
     const now = this.turn.now();
     const { isIdle } = this;
     // However the earlier requests ended, the group owes no answer to them.

@@ -152,7 +152,7 @@ export class ReadPipeline extends Pipeline implements CallLocation {
 
   /** Accepts a new read, and sends it at the end of the turn. If this throws, the read was not accepted. */
   submit(shard: Shard, call: ReadCall, keys: readonly Bytes[], params: ReadParams, signal?: AbortSignal): void {
-    if (this.#deps.shardMap.onlyShard === undefined) this.admit(this.#backlog.isHalfFull);
+    if (this.#deps.shardMap.onlyShard === undefined) this.noteWaitOrThrow(this.#backlog.isHalfFull);
     this.enqueue(shard, call, keys, params);
     this.#deps.pending.add(call, signal);
     this.turn.scheduleEnd();

@@ -77,7 +77,7 @@ export class ReadRouter {
       else {
         const pipeline = this.#pipelines.getOrCreate(shard);
         // The read was accepted earlier, so a full queue must not reject it now.
-        pipeline.admit(/* isQueueHalfFull */ false);
+        pipeline.noteWaitOrThrow(/* isQueueHalfFull */ false);
         pipeline.enqueue(shard, call, keys, params);
       }
     } catch (error) {

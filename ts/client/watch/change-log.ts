@@ -57,14 +57,17 @@ export class ChangeLogClient {
     });
   }
 
-  /** Like `submitCommand`, but in a client with `waitsInQueue`, the timeout restarts whenever the queue advances. */
+  /**
+   * Like `submitCommand`, but in a client with `waitsInQueue`, the timeout restarts whenever the queue advances, and
+   * the queue's limits do not apply. An application's unlock needs this, because nothing would retry it.
+   */
   queueCommand(command: Command, timeoutMs: number): Promise<CommandResult> {
     return new Promise((resolve, reject) => {
       this.#deps.lifecycle.assertOpen();
       const deadline = this.#deps.keepAliveClock.now() + timeoutMs;
       const call = new WriteCall(deadline, resolve, reject, COMMAND_RESULT_DECODER, RAW_ENTRIES, /* keys */ []);
       if (this.#deps.waitsInQueue) call.queueTimeoutMs = timeoutMs;
-      this.#writes.submit(call, [command], /* signal */ undefined);
+      this.#writes.submit(call, [command], /* signal */ undefined, /* isLimited */ !this.#deps.waitsInQueue);
     });
   }
 

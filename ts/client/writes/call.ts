@@ -39,7 +39,7 @@ export class WriteCall extends Call {
    * True if a node has refused the write because a cross-shard transaction has kept one of the write's keys locked for
    * a long time. The call is still pending, and is retried separately from other writes.
    */
-  isBlocked = false;
+  waitsForLock = false;
   /**
    * This field and the next two locate the call in its encoded batch, which has an array of fixed-size command
    * headers and a data area for keys and values.

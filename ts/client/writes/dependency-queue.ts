@@ -257,7 +257,7 @@ export class DependencyQueue implements WriteLocation {
     for (const later of this.#waiting.keys())
       if (later.order > call.order && later.queueTimeoutMs !== undefined && later.deadline < call.deadline)
         later.deadline = Math.min(later.deadline + stepMs, call.deadline);
-    call.isBlocked = false;
+    call.waitsForLock = false;
     this.addReturned([{ call, commands: [] }]);
   }
 

@@ -260,11 +260,11 @@ export function settleWithoutStoredResults(
 
 /**
  * Handles the response to a batch that was refused because a cross-shard transaction has locked some of its keys. The
- * response has one result per call, which is `done` unless the call's keys are locked. Sets `isBlocked` on the
+ * response has one result per call, which is `done` unless the call's keys are locked. Sets `waitsForLock` on the
  * calls with locked keys, so that they are retried apart from the others. Returns true if it was newly set on any call.
  */
 export function markBlockedCalls(calls: readonly WriteCall[], results: readonly CommandResult[]): boolean {
-  const newlyBlocked = calls.filter((call, i) => results[i]?.type === 'rejected' && !call.isBlocked);
-  for (const call of newlyBlocked) call.isBlocked = true;
+  const newlyBlocked = calls.filter((call, i) => results[i]?.type === 'rejected' && !call.waitsForLock);
+  for (const call of newlyBlocked) call.waitsForLock = true;
   return newlyBlocked.length > 0;
 }

@@ -49,23 +49,24 @@ export class WriteRouter {
     deps.shardMap.onChange(() => this.#onShardMapChanged());
   }
 
-  /** Accepts a write. If this throws, the write was not accepted. */
-  submit(call: WriteCall, commands: readonly Command[], signal: AbortSignal | undefined): void {
+  /**
+   * Accepts a write. If this throws, the write was not accepted.
+   *
+   * @param isLimited - Whether the limits of the write queue apply.
+   */
+  submit(call: WriteCall, commands: readonly Command[], signal: AbortSignal | undefined, isLimited = true): void {
     try {
-      this.#submit(call, commands, signal);
+      this.#submit(call, commands, signal, isLimited);
     } catch (error) {
       throw this.#deps.lifecycle.toCallError(error, 'not-applied');
     }
   }
 
   /** Starts the steps of a write in order. */
-  #submit(call: WriteCall, commands: readonly Command[], signal: AbortSignal | undefined): void {
+  #submit(call: WriteCall, commands: readonly Command[], signal: AbortSignal | undefined, isLimited: boolean): void {
     const { backlog, dependencies, shardMap, pending, turn } = this.#deps;
 
     // 1. Give the write its place in the call order, behind the writes that pipelines have returned.
-    //    The queue's limits do not apply to an application's unlock, because nothing would retry it. Such an unlock
-    //    comes from `ChangeLogClient.queueCommand`, and is recognized by its `queueTimeoutMs`.
-    const isLimited = call.queueTimeoutMs === undefined || commands[0]?.kind !== COMMAND.unlock;
     if (isLimited) backlog.assertNotFull();
     if (dependencies.isOutdated) this.#releaseWaiting();
     call.order = ++this.#lastOrder;
@@ -124,7 +125,7 @@ export class WriteRouter {
   /**
    * Adds a write to the right pipeline. Returns false if it has to wait.
    *
-   * @throws EraftError if the write is too large, or if `Pipeline.admit` rejects it.
+   * @throws EraftError if the write is too large, or if `Pipeline.noteWaitOrThrow` rejects it.
    */
   #tryRoute(write: LocatedWrite, isQueueHalfFull: boolean): boolean {
     const { call, commands, shards } = write;
@@ -136,15 +137,15 @@ export class WriteRouter {
       return true;
     }
     if (route === undefined || shards.some((shard) => this.#hasEarlierPlainWrite(shard, call.order))) {
-      // Whatever its route will be, the write cannot finish before the earlier plain writes to its shards. `admit`
-      // enqueues nothing, but throws if their pipeline is stalled while the client's queue is half full.
-      for (const { group } of shards) this.#pipelines.find(group, LANE.plain)?.admit(isQueueHalfFull);
+      // Whatever its route will be, the write cannot finish before the earlier plain writes to its shards. So it is
+      // rejected if their pipeline is stalled while the client's queue is half full.
+      for (const { group } of shards) this.#pipelines.find(group, LANE.plain)?.noteWaitOrThrow(isQueueHalfFull);
       this.#deps.dependencies.recordWaiting(write, obstacle ?? 'responses');
       return false;
     }
     const pipeline = this.#pipelines.getOrCreate(route.shard, route.lane);
     if (DEBUG_ASSERTIONS) this.#assertKeepsOrder(write, pipeline);
-    pipeline.admit(isQueueHalfFull);
+    pipeline.noteWaitOrThrow(isQueueHalfFull);
     pipeline.enqueue(call, withCrossShardFlag(commands, /* isCrossShard */ route.lane !== LANE.detached));
     this.#deps.dependencies.track(write, pipeline);
     return true;
@@ -160,13 +161,27 @@ export class WriteRouter {
     invariant(earlier === pipeline, 'a write enters the pipeline of the unfinished earlier writes to its keys');
   }
 
-  /** Chooses a route on which the write overtakes no tracked write. Returns undefined if those must finish first. */
+  /**
+   * Chooses a route on which the write overtakes no tracked write. Returns undefined if the write must wait for tracked
+   * writes to finish. With several shards, the first matching row applies:
+   *
+   * | Tracked writes to its keys | The write        | Route                                             |
+   * |----------------------------|------------------|---------------------------------------------------|
+   * | cannot be followed         | any              | wait                                              |
+   * | none                       | any              | its preferred lane and shard                      |
+   * | in pipeline P              | waits for a lock | P if that is its preferred route, or else wait    |
+   * | in P, which is unsuitable  | any              | wait                                              |
+   * | in P                       | is cross-shard   | P                                                 |
+   * | in P                       | is single-shard  | P if `#canFollowCrossShardWrite`, or else wait    |
+   *
+   * P is unsuitable if its shard has stopped responding, or if another, isolated shard must coordinate the write.
+   */
   #chooseRoute(write: LocatedWrite): Route | undefined {
     const { call, commands, shards, coordinator } = write;
     const kind = commands[0]?.kind ?? 0;
     // `retainChanges` starts a watch, and its key only selects the shard. If it waited, later writes could overtake it,
     // and the watch would miss them.
-    if (this.#deps.shardMap.onlyShard !== undefined || (kind === COMMAND.retainChanges && !call.isBlocked))
+    if (this.#deps.shardMap.onlyShard !== undefined || (kind === COMMAND.retainChanges && !call.waitsForLock))
       return { lane: LANE.plain, shard: coordinator };
     const earlier = this.#deps.dependencies.tracked.pipelineOfEarlierWrites(write);
     if (earlier === 'wait') return undefined;
@@ -176,8 +191,7 @@ export class WriteRouter {
     if (earlier === undefined) return { lane, shard };
     // The write can only follow the earlier ones in their pipeline.
     const isSameShard = earlier.shard.group === shard.group;
-    if (call.isBlocked) return earlier.lane === lane && isSameShard ? earlier : undefined;
-    // Do not queue behind a coordinator that has stopped responding, or if an isolated shard must coordinate instead.
+    if (call.waitsForLock) return earlier.lane === lane && isSameShard ? earlier : undefined;
     if (earlier.isStalled || (isolatedShard !== undefined && !isSameShard)) return undefined;
     return shards.length > 1 || this.#canFollowCrossShardWrite(write.hashes, kind) ? earlier : undefined;
   }
@@ -195,7 +209,7 @@ export class WriteRouter {
 
   #enqueuePlain(shard: Shard, call: WriteCall, commands: readonly Command[], isQueueHalfFull: boolean): void {
     const pipeline = this.#pipelines.getOrCreate(shard);
-    if (this.#deps.shardMap.onlyShard === undefined) pipeline.admit(isQueueHalfFull);
+    if (this.#deps.shardMap.onlyShard === undefined) pipeline.noteWaitOrThrow(isQueueHalfFull);
     pipeline.enqueue(call, commands);
     // A rerouted write may be older than the cached minimum. If the group has no cached minimum, `?? 0` skips the
     // update.
@@ -220,7 +234,9 @@ export class WriteRouter {
       this.#deps.pending.resolve(call, result);
       return true;
     }
-    call.extendDeadline(); // The pipeline does not know how the dependency queue has advanced.
+    // A deadline is extended on demand, from the progress of the call's current location. So it must be brought up to
+    // date before the call moves to a pipeline, or the progress of the dependency queue would not count.
+    call.extendDeadline();
     try {
       return this.#tryRoute(this.#locate(call, commands), /* isQueueHalfFull */ false);
     } catch (error) {
@@ -240,6 +256,6 @@ export class WriteRouter {
 }
 
 function preferredLane({ call, commands, shards }: LocatedWrite): Lane {
-  if (call.isBlocked) return KIND_SPECS[commands[0]?.kind ?? 0]?.mayCrossShards ? LANE.blocked : LANE.detached;
+  if (call.waitsForLock) return KIND_SPECS[commands[0]?.kind ?? 0]?.mayCrossShards ? LANE.blocked : LANE.detached;
   return shards.length > 1 ? LANE.crossShard : LANE.plain;
 }
