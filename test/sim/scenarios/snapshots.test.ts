@@ -200,3 +200,21 @@ test('Speed3B: with log compaction, 1,000 sequential appends still take less tha
   const { compacted } = await appendSequentially(5301, TINY_LOG);
   assert.ok(compacted, 'the log was never compacted');
 });
+
+test('a node that receives a snapshot of the meta group reports it as progress, and not as a fault', async () => {
+  await using harness = await RaftHarness.open({ seed: 5202, replicas: 3, options: SMALL_LOG });
+  harness.commitOne(3);
+  const follower = harness.nextId(harness.waitForLeader());
+  const { cluster, metaReplica } = harness.sim.node(follower).multiRaft ?? assert.fail();
+  harness.disconnect(follower);
+  for (let i = 0; i < 60; i++) harness.commitOne(2, { bytes: VALUE_BYTES });
+  harness.run(1_000);
+  assert.equal(cluster.isReceivingSnapshot, false);
+
+  harness.connect(follower);
+  for (let ms = 0; ms < 10_000 && metaReplica.snapshotProgress === undefined; ms++) harness.run(1);
+  assert.notEqual(metaReplica.snapshotProgress, undefined, 'no snapshot was received');
+  assert.equal(cluster.isReceivingSnapshot, true);
+  harness.commitOne(3);
+  assert.equal(cluster.isReceivingSnapshot, false);
+});
