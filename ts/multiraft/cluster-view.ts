@@ -26,7 +26,7 @@ export type MembershipView = Readonly<
     | 'ids'
     | 'clusterId'
     | 'conf'
-    | 'index'
+    | 'confIndex'
     | 'state'
     | 'build'
     | 'directoryId'

@@ -160,7 +160,7 @@ function replicaFactory(
   const roomBytesOf = (node: number) => nodeReports.roomBytesOf(node);
   const peers: PeerView = {
     isConnected: (member) => isConnected(nodeOf(member)),
-    levelMaxOf: (member) => (isConnected(nodeOf(member)) ? peerTable.infoOf(nodeOf(member)).levelMax : 0),
+    levelMaxOf: (member) => (isConnected(nodeOf(member)) ? peerTable.infoOf(nodeOf(member)).levelMax : undefined),
     labelsOf: (member) => (nodeOf(member) === nodeId ? shared : peerTable.infoOf(nodeOf(member))).labels,
   };
   const leases: NodeLeaseOptions = {

@@ -244,7 +244,6 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   #createProposer(): Proposer {
     return new Proposer({
-      groupId: this.groupId,
       raft: this.#raft,
       applier: this.#applier,
       proposals: this.#proposals,
@@ -478,7 +477,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   }
 
   get confIndex(): number {
-    return this.#membership.index;
+    return this.#membership.confIndex;
   }
 
   /** The members named in the log, including uncommitted configurations. */

@@ -37,7 +37,7 @@ export function followRemoval({ sim, prng, fail, trace }: Deps, id: number, done
     if (membership === undefined) sim.schedule(POLL_MS, poll);
     else if (!membership.conf.members.has(id)) finish('removed');
     else {
-      const { conf, index } = membership;
+      const { conf, confIndex: index } = membership;
       const isStored = isDecommissioning(conf, id);
       if (isStored) storedAtIndex = Math.min(storedAtIndex, index);
       else if (index >= storedAtIndex) fail('RemovalIsRemembered', `leader ${leader} does not remove node ${id}`);

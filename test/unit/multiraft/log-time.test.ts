@@ -46,7 +46,7 @@ function electLeader(recovery: GroupRecovery): { replica: Replica; time: number 
   // Stubs for only those parts of `ReplicaOptions` that the replica uses here.
   const options = {
     storage: { log, stateMachine: { appliedIndex: () => 20 } },
-    peers: { isConnected: () => false, levelMaxOf: () => 0 },
+    peers: { isConnected: () => false, levelMaxOf: () => undefined },
     timers: {},
     leases: {},
     walBatch: new WalBatch(log),

@@ -214,8 +214,8 @@ test('the feature level rises to the lowest level of all members, including lear
   // with 0 for a disconnected node.
   const nextLevel = (level: number, peerLevels: readonly [number, number, number]): number => {
     const currentLevel = build.levels[level - 1] ?? assert.fail();
-    leader.adopt({ ...leader.conf, members, level: currentLevel }, leader.index + 1);
-    return leader.pendingUpdate((id) => peerLevels[id - 2] ?? 0)?.level.number ?? level;
+    leader.adopt({ ...leader.conf, members, level: currentLevel }, leader.confIndex + 1);
+    return leader.pendingUpdate((id) => peerLevels[id - 2])?.level.number ?? level;
   };
   const cases: readonly (readonly [now: number, others: readonly [number, number, number], next: number])[] = [
     [1, [1, 3, 3], 1],

@@ -53,7 +53,7 @@ test('a node that has refused a token still refuses it after a crash, without a 
 test('a node that crashes just after a membership change loads its users without a quorum', async () => {
   await using harness = await open(7205);
   const acceptsAda = await addUser(harness, 'ada');
-  const confIndex = () => harness.sim.node(3).multiRaft?.membership.index;
+  const confIndex = () => harness.sim.node(3).multiRaft?.membership.confIndex;
   const before = confIndex();
   harness.cluster.setVoters(5).catch(() => undefined);
   await harness.runUntil(() => confIndex() !== before, 'node 3 to adopt the configuration');

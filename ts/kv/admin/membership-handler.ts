@@ -165,7 +165,7 @@ export class MembershipHandler {
   }
 
   #reply(pending: PendingRequest, conf: GroupConf): void {
-    const { clusterId = '', index } = this.#deps.cluster.membership;
+    const { clusterId = '', confIndex: index } = this.#deps.cluster.membership;
     const nodes = [...conf.members.keys()].sort((a, b) => a - b).map((id) => this.#nodeInfo(conf, id));
     const reply: MembersReply = {
       cluster: clusterId,

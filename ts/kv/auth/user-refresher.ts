@@ -130,7 +130,7 @@ export class UserRefresher {
     const { appliedIndex, commitIndex, isDiskUnhealthy, isQuarantined } = metaReplica;
     // The file has all confirmed changes. Wait for the unconfirmed ones in the log only if they can be applied.
     if (this.#newest !== undefined) return appliedIndex >= commitIndex || isDiskUnhealthy || isQuarantined;
-    return !this.#wasFileDamaged && appliedIndex > 0 && appliedIndex >= Math.max(commitIndex, membership.index);
+    return !this.#wasFileDamaged && appliedIndex > 0 && appliedIndex >= Math.max(commitIndex, membership.confIndex);
   }
 
   /** Loads the store's table or the file's, whichever is newer. */

@@ -1,5 +1,4 @@
 import { DEBUG_ASSERTIONS, invariant } from '../../base/invariant.js';
-import { META_GROUP } from '../../proto/frame.js';
 import { encodeGroupConf } from '../../proto/group-conf.js';
 import { u32At } from '../../proto/integers.js';
 import { encodeSplit } from '../../proto/split-record.js';
@@ -29,7 +28,6 @@ export const NOOP_ENTRY_BYTES = recordBytes(NOOP_PAYLOAD_BYTES);
 const UNIX_TIME_EXCESS_MS_MAX = 1_000;
 
 interface ProposerOptions {
-  readonly groupId: number;
   readonly raft: RaftNode;
   readonly applier: Applier;
   readonly proposals: Proposals;
@@ -106,7 +104,7 @@ export class Proposer {
     const latest = wallClocks.latest(raft.conf);
     this.#unixTimeOffset = latest - time;
     const payload = Buffer.alloc(NOOP_PAYLOAD_BYTES);
-    payload.set(membership.clusterIdCandidate);
+    if (membership.meta !== undefined) payload.set(membership.meta.clusterIdCandidate);
     payload.writeBigUInt64LE(BigInt(earliest), CLUSTER_ID_BYTES);
     payload.writeBigUInt64LE(Number.isSafeInteger(latest) ? BigInt(latest) : 0n, CLUSTER_ID_BYTES + UNIX_TIME_BYTES);
     logTail.seal(entry, RECORD_KINDS.noop, proposals.internalRecord(payload), time);
@@ -118,10 +116,10 @@ export class Proposer {
    * separately for each node and must give all nodes the same state.
    */
   #skipRevisionsAfterRestore(noopEntry: LogEntry): void {
-    const { groupId, applier, logTail, membership } = this.#options;
-    if (groupId !== META_GROUP) return;
+    const { applier, logTail, membership } = this.#options;
+    if (membership.meta === undefined) return;
     const lastRevision = logTail.end.nextRevision - 1;
-    const { clusterId, clusterIdCandidate } = membership;
+    const { clusterId, clusterIdCandidate } = membership.meta;
     // Only a restored state has revisions but no cluster id.
     if (clusterId !== undefined || lastRevision === 0 || noopEntry.index !== applier.applied + 1) return;
     logTail.raiseRevision(lastRevision + u32At(clusterIdCandidate, 0));

@@ -227,7 +227,7 @@ export class Admission {
    */
   #onConfCommitted(correctedPeers: readonly ReplicaId[]): void {
     this.#persistence.saveMembers();
-    this.#repair.onConfAdopted(this.membership.index);
+    this.#repair.onConfAdopted(this.membership.confIndex);
     for (const id of correctedPeers) this.#options.network.disconnect(id);
     this.syncPeers();
     const { state: membershipState } = this.membership;

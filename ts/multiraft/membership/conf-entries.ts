@@ -22,8 +22,8 @@ import type { RemovalGuard } from './removal-guard.js';
 export interface PeerView {
   readonly isConnected: (id: ReplicaId) => boolean;
   readonly labelsOf: MemberView['labelsOf'];
-  /** Returns the maximum feature level that a member supports, or zero if the member is disconnected. */
-  readonly levelMaxOf: (id: ReplicaId) => number;
+  /** Returns the maximum feature level that a member supports, or undefined if the member is disconnected. */
+  readonly levelMaxOf: (id: ReplicaId) => number | undefined;
 }
 
 export interface ConfEntriesOptions {
@@ -70,7 +70,7 @@ export class ConfEntries {
   constructor(options: ConfEntriesOptions, confRecords: GroupRecovery['confRecords']) {
     this.#options = options;
     const recovered = confRecords.map(({ index, conf }) => ({ index, conf: decodeGroupConf(conf) }));
-    this.#pending = recovered.filter(({ index }) => index > options.membership.index);
+    this.#pending = recovered.filter(({ index }) => index > options.membership.confIndex);
   }
 
   /**
@@ -78,7 +78,7 @@ export class ConfEntries {
    * configuration's index is beyond the end of the log, so it is capped at `lastIndex`.
    */
   initialConfs(lastIndex: number): readonly (readonly [index: number, conf: ConfState])[] {
-    const { index, conf } = this.#options.membership;
+    const { confIndex: index, conf } = this.#options.membership;
     const adopted = [Math.min(index, lastIndex), confStateOf(conf)] as const;
     return [adopted, ...this.#pending.map((entry) => [entry.index, confStateOf(entry.conf)] as const)];
   }
@@ -157,7 +157,7 @@ export class ConfEntries {
 
   /** @param index - The index of the leader's no-op entry. */
   onBecomeLeader(index: number): void {
-    this.#options.membership.onBecomeLeader?.();
+    this.#options.membership.meta?.onBecomeLeader();
     this.#options.removalGuard.restart();
     this.#barrierIndex = index;
   }
@@ -180,7 +180,7 @@ export class ConfEntries {
     // New member details go first, because a requested join has to wait for them: the data directory ids of the initial
     // nodes must be recorded before it. These ids reveal a node whose directory was wiped or replaced.
     const wanted =
-      membership.pendingUpdate?.(peers.levelMaxOf) ??
+      membership.meta?.pendingUpdate(peers.levelMaxOf) ??
       changes.next(membership.conf, this.#memberView(raft), mayBegin) ??
       this.#withClusterLease();
     if (wanted === null) return null;
@@ -227,7 +227,7 @@ export class ConfEntries {
   /** Called when the leader has appended the result of `nextProposal` at `index`. */
   onProposed(index: number): void {
     this.#barrierIndex = index;
-    this.#options.membership.onConfProposed?.();
+    this.#options.membership.meta?.onConfProposed();
     this.#options.removalGuard.restart();
   }
 }

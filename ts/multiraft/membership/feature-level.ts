@@ -18,14 +18,15 @@ import type { ReplicaId } from '../../raft/messages.js';
  * Returns the highest level that this leader and all members support, but never less than the current level.
  *
  * @param levels - The levels that this node's software supports, in ascending order.
- * @param levelMaxOf - Returns the highest level that a member supports, or zero if it is disconnected.
+ * @param levelMaxOf - Returns the highest level that a member supports, or undefined if it is disconnected.
  */
 export function nextFeatureLevel(
   { level, members }: GroupConf,
   levels: Build['levels'],
-  levelMaxOf: (id: ReplicaId) => number,
+  levelMaxOf: (id: ReplicaId) => number | undefined,
 ): FeatureLevel {
   if (highestLevel(levels).number <= level.number) return level;
-  const supportedByAll = Math.min(...[...members.keys()].map(levelMaxOf));
+  // A disconnected member may support no more than the current level.
+  const supportedByAll = Math.min(...[...members.keys()].map((id) => levelMaxOf(id) ?? level.number));
   return levels.findLast(({ number }) => number <= supportedByAll && number > level.number) ?? level;
 }

@@ -12,14 +12,12 @@ export interface GroupMembers {
   readonly id: ReplicaId;
   /** The version of this software, and the feature levels that it supports. */
   readonly build: Build;
-  /** The random cluster id that this replica puts into its no-op entries. Empty outside the meta group. */
-  readonly clusterIdCandidate: Uint8Array;
-  /** Set only in the meta group, once the entry that defines the cluster id is applied. */
-  readonly clusterId?: string | undefined;
+  /** Undefined outside the meta group. */
+  readonly meta: MetaGroupDetails | undefined;
   /** The latest committed configuration. */
   readonly conf: GroupConf;
   /** The log index of `conf`. */
-  readonly index: number;
+  readonly confIndex: number;
   /** The member ids of `conf`, and the next unused id. */
   readonly knownMembers: KnownMembers;
   /**
@@ -27,14 +25,21 @@ export interface GroupMembers {
    * differs from the one that this node had recorded, so that the caller can disconnect them.
    */
   adopt(conf: GroupConf, index: number): readonly ReplicaId[];
-  // The remaining methods publish details of nodes, which only the meta group stores.
-  onBecomeLeader?(): void;
+}
+
+/** What only the meta group stores: the cluster id, and the details of nodes, which its leader publishes. */
+export interface MetaGroupDetails {
+  /** The random cluster id that this replica puts into its no-op entries. */
+  readonly clusterIdCandidate: Uint8Array;
+  /** Undefined until the entry that defines the cluster id is applied. */
+  readonly clusterId: string | undefined;
+  onBecomeLeader(): void;
   /**
    * Returns a configuration with updated member details (addresses, data directory ids or the feature level) for the
    * leader to propose, or null if nothing has changed.
-   * @param levelMaxOf - Returns the highest feature level that a member supports, or zero if it is disconnected.
+   * @param levelMaxOf - Returns the highest feature level that a member supports, or undefined if it is disconnected.
    */
-  pendingUpdate?(levelMaxOf: (id: ReplicaId) => number): GroupConf | null;
+  pendingUpdate(levelMaxOf: (id: ReplicaId) => number | undefined): GroupConf | null;
   /** Called when this leader has proposed a configuration. */
-  onConfProposed?(): void;
+  onConfProposed(): void;
 }

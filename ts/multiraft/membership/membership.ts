@@ -18,7 +18,7 @@ import {
 import type { DirectoryId, PeerHello } from '../../proto/peer-hello.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import { nextFeatureLevel } from './feature-level.js';
-import type { GroupMembers } from './group-members.js';
+import type { GroupMembers, MetaGroupDetails } from './group-members.js';
 import type { KnownMembers } from './recovery-quorum.js';
 
 /** A node's relationship to its cluster. */
@@ -82,7 +82,8 @@ export interface MembershipInit {
 //          node reaches a Raft core.
 // Tested:  test/unit/multiraft/membership.test.ts, test/unit/kv/wiped-disk.test.ts
 /** The meta group's committed configuration, and this node's own state as a member. */
-export class Membership implements GroupMembers {
+export class Membership implements GroupMembers, MetaGroupDetails {
+  readonly meta: MetaGroupDetails = this;
   readonly id: ReplicaId;
   readonly directoryId: DirectoryId;
   readonly build: Build;
@@ -92,7 +93,7 @@ export class Membership implements GroupMembers {
   /** Undefined until the entry that defines it is applied here. */
   clusterId: string | undefined;
   /** The log index of `conf`. */
-  index: number;
+  confIndex: number;
   // The committed configuration, with missing directory ids filled in from the hellos that this node has received.
   #conf: GroupConf;
   readonly #durableDirectoryIds: Map<ReplicaId, DirectoryId | null>;
@@ -116,7 +117,7 @@ export class Membership implements GroupMembers {
     this.build = init.build;
     this.#addresses = init.addresses;
     this.clusterIdCandidate = Buffer.from(init.clusterIdCandidate, 'hex');
-    this.index = init.index;
+    this.confIndex = init.index;
     // A new cluster starts at the lowest feature level that this software supports.
     const startingConf = init.joined ?? initialConf(init.initialNodeIds, init.build.levels[0]);
     this.#conf = init.savedConf === undefined ? startingConf : decodeGroupConf(init.savedConf);
@@ -283,11 +284,11 @@ export class Membership implements GroupMembers {
    * Returns a configuration with the directory ids and addresses that this leader has verified, and the highest feature
    * level that all members support. Returns null if there is nothing new to publish.
    *
-   * @param levelMaxOf - Returns the highest level that another member supports, or zero if it is disconnected.
+   * @param levelMaxOf - Returns the highest level that another member supports, or undefined if it is disconnected.
    */
-  pendingUpdate(levelMaxOf: (id: ReplicaId) => number): GroupConf | null {
+  pendingUpdate(levelMaxOf: (id: ReplicaId) => number | undefined): GroupConf | null {
     // This node imposes no limit here, because `nextFeatureLevel` chooses among this node's own levels.
-    const supportedLevel = (id: ReplicaId): number => (id === this.id ? Number.POSITIVE_INFINITY : levelMaxOf(id));
+    const supportedLevel = (id: ReplicaId) => (id === this.id ? Number.POSITIVE_INFINITY : levelMaxOf(id));
     const level = nextFeatureLevel(this.#conf, this.build.levels, supportedLevel);
     invariant(
       level.number >= this.#conf.level.number,
@@ -334,8 +335,8 @@ export class Membership implements GroupMembers {
    * @returns The peers whose recorded directory id has changed. The caller must disconnect them.
    */
   adopt(conf: GroupConf, index: number): ReplicaId[] {
-    if (index <= this.index) return [];
-    this.index = index;
+    if (index <= this.confIndex) return [];
+    this.confIndex = index;
     const corrected: ReplicaId[] = [];
     const members = [...conf.members].map(([id, member]): readonly [ReplicaId, Member] => {
       const previousDirectoryId = this.#conf.members.get(id)?.directoryId ?? null;
@@ -354,7 +355,7 @@ export class Membership implements GroupMembers {
    * kept.
    */
   adoptSnapshotConf(conf: GroupConf, index: number): void {
-    this.index = index;
+    this.confIndex = index;
     this.#conf = this.#mergeSnapshotConf(conf);
     this.#updateOwnState();
   }

@@ -21,7 +21,7 @@ export class MembershipPersistence {
   /** Submits the current configuration to the WAL. */
   saveMembers(): void {
     const bytes = this.#membership.encode();
-    this.#pendingSaves.push({ walSeq: this.#log.saveConf(META_GROUP, this.#membership.index, bytes), bytes });
+    this.#pendingSaves.push({ walSeq: this.#log.saveConf(META_GROUP, this.#membership.confIndex, bytes), bytes });
   }
 
   /**

@@ -356,7 +356,7 @@ export class ReplicaLifecycle {
    * Asks `node` to create its missing replica. The leader does this, as does any replica that needs that node's vote.
    */
   #requestCreation(node: number, { localReplica, members }: TrackedReplica): void {
-    const { conf, index } = members;
+    const { conf, confIndex: index } = members;
     const { groupId: group } = localReplica;
     const replicaId = replicaOnNode(conf, node);
     const range = this.#options.storage.stateMachine.keyRange(group);
@@ -438,7 +438,7 @@ export class ReplicaLifecycle {
       groupId: group,
       recovery,
       membership: members,
-      onConfCommitted: () => storage.log.saveConf(group, members.index, encodeGroupConf(members.conf)),
+      onConfCommitted: () => storage.log.saveConf(group, members.confIndex, encodeGroupConf(members.conf)),
       confForSnapshot: (savedConf) => savedConf ?? encodeGroupConf(members.conf),
       onSnapshotConfSaved: (snapshotIndex, savedConf) => members.adopt(decodeGroupConf(savedConf), snapshotIndex),
     });

@@ -1,4 +1,3 @@
-import { NO_BYTES } from '../../base/bytes.js';
 import type { Build } from '../../base/feature-level.js';
 import type { ShardDescriptor } from '../../proto/control-messages.js';
 import type { GroupConf } from '../../proto/group-conf.js';
@@ -16,16 +15,15 @@ export class ShardMembers implements GroupMembers {
   readonly id: ReplicaId;
   /** The version of this software. */
   readonly build: Build;
-  readonly clusterIdCandidate = NO_BYTES;
+  readonly meta = undefined;
   conf: GroupConf;
-  index: number;
+  confIndex: number;
 
-  /** @param index - The log index of `conf`. */
-  constructor(id: ReplicaId, build: Build, conf: GroupConf, index: number) {
+  constructor(id: ReplicaId, build: Build, conf: GroupConf, confIndex: number) {
     this.id = id;
     this.build = build;
     this.conf = conf;
-    this.index = index;
+    this.confIndex = confIndex;
   }
 
   /** The member ids, and `nextId`, which is above all ids used so far. */
@@ -43,9 +41,9 @@ export class ShardMembers implements GroupMembers {
    * nodes must be disconnected, which is never necessary for a shard.
    */
   adopt(conf: GroupConf, index: number): readonly ReplicaId[] {
-    if (index > this.index) {
+    if (index > this.confIndex) {
       this.conf = conf;
-      this.index = index;
+      this.confIndex = index;
     }
     return [];
   }
