@@ -17,7 +17,7 @@ export interface Point {
   readonly y: number;
 }
 
-const COLOR = { domain: ['eraft', 'etcd', 'Valkey'], range: ['#0b62c4', '#b45309', '#b45309'] };
+const COLOR = { domain: ['eraft', 'etcd'], range: ['#0b62c4', '#b45309'] };
 
 /** Draws horizontal bars, each labelled with its system and value. */
 export function barChart(label: string, bars: readonly Bar[]): string {

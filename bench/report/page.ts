@@ -1,4 +1,4 @@
-// Turns the published results into the tables and charts of the benchmarks page and the README.
+// Turns the published results into the tables and charts of the documentation and the README.
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { ROOT } from '../lib/builds.js';
@@ -8,8 +8,9 @@ import { P99, RATE } from '../runner/scenario.js';
 import { detailsTable, figuresTable, medianSample, ratiosTable, renderTable, threadsTable } from '../runner/tables.js';
 import { LOG, PENDING } from '../systems/timeline.js';
 import { barChart, lineChart, timeChart } from './charts.js';
+import { embeddedTable, gridTable, rateAndLatencyTable } from './summaries.js';
 
-const PAGES = ['README.md', 'docs/explanation/benchmarks.md'];
+const PAGES = ['README.md', 'docs/explanation/benchmarks.md', 'docs/internals/measurements.md'];
 /**
  * A generated block lies between two Markdown comments: `[//]: # (begin SCENARIO VIEW)` and `[//]: # (end)`. The view is
  * one of `VIEWS`, or else the name of a figure, which is then compared between the systems.
@@ -20,6 +21,9 @@ const VIEWS: Readonly<Record<string, (results: Results) => string>> = {
   figures: ({ rows }) => renderTable(figuresTable(rows)),
   threads: ({ rows }) => renderTable(threadsTable(rows)),
   details: ({ rows }) => renderTable(detailsTable(rows)),
+  grid: ({ rows }) => renderTable(gridTable(rows)),
+  comparison: ({ rows }) => renderTable(rateAndLatencyTable(rows)),
+  latencies: ({ rows }) => renderTable(embeddedTable(rows)),
   conditions: describeConditions,
   machine: describeMachine,
 };
@@ -54,39 +58,18 @@ function renderCharts(): Record<string, string> {
       system,
       value: figures[figure] ?? 0,
     }));
-  const barsBySystem = (scenario: string, prefix: string) =>
-    barsByCase(scenario, prefix, RATE)
-      .map(({ system, value }) => ({ group: system, system: 'eraft', value }))
-      .reverse();
   const latencies = mediansOf('kv', 'put, ').map(({ system, figures }) => ({
     system,
     x: figures[RATE] ?? 0,
     y: figures[P99] ?? 0,
   }));
-  const redisCommands = barsByCase('valkey', '', RATE).flatMap((bar) => {
-    const [, command] = /^(SET|GET|INCR|LPUSH|ZADD), 50 clients$/.exec(bar.group) ?? [];
-    return command === undefined ? [] : [{ ...bar, group: command }];
-  });
   const timeline = mediansOf('large-store', '')[0]?.timeline ?? [];
   return {
     'large-store-throughput': timeChart(RATE, timeline),
     'large-store-compaction': timeChart(PENDING, timeline),
     'large-store-log': timeChart(LOG, timeline),
     'throughput-by-callers': barChart('Puts per second (higher is better)', barsByCase('kv', 'put, ', RATE)),
-    'throughput-by-command': barChart('Commands per second from 50 clients (higher is better)', redisCommands),
     'latency-by-load': lineChart('Puts per second', 'p99 latency in ms (lower is better)', latencies),
-    failover: barChart(
-      'Median time without a completed write in ms (lower is better)',
-      barsByCase('failover', '', 'Longest gap, ms'),
-    ),
-    'throughput-by-shards': barChart(
-      'Puts per second from 512 callers (higher is better)',
-      barsBySystem('shards', 'put, 512'),
-    ),
-    'throughput-by-nodes': barChart(
-      'Puts per second with the same CPU quota per node (higher is better)',
-      barsBySystem('scale', ''),
-    ),
   };
 }
 

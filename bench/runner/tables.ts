@@ -83,7 +83,7 @@ function tableOf(
 export function renderTable([heading, ...rows]: Table): string {
   const columns = heading.map((title, i) => ({
     width: Math.max(3, title.length, ...rows.map((row) => row[i]?.length ?? 0)),
-    isNumeric: rows.every((row) => /^[-\d.,×]*$/.test(row[i] ?? '')),
+    isNumeric: rows.every((row) => /^[-\d.,× ()]*$/.test(row[i] ?? '')),
   }));
   const rule = columns.map(({ width, isNumeric }) => '-'.repeat(width - 1) + (isNumeric ? ':' : '-'));
   const pad = (row: readonly string[]): string[] =>
