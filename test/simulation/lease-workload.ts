@@ -138,7 +138,7 @@ export function readLeasedEntries(
   const stateMachine: ConstructorParameters<typeof EntryLookup>[0] = {
     getCached: (...args) => storage.stateMachine.getCached(...args),
     getLeased: (...args) => storage.stateMachine.getLeased(...args),
-    executedIndex: (group) => storage.stateMachine.executedIndex(group),
+    readAcknowledged: (...args) => storage.stateMachine.readAcknowledged(...args),
     readDirect(...args) {
       const output = storage.stateMachine.readDirect(...args);
       onRead?.();

@@ -69,12 +69,12 @@ for (const [way, open] of Object.entries(WAYS_TO_OPEN))
             assert.equal(await fromMemory(() => kv.has('none', { consistency })), false);
             const many = await fromMemory(() => kv.getMany(['é', 'b', 'a', 'é'], { consistency }));
             assert.deepEqual(many, [z, undefined, a, z]);
+            assert.equal((await fromMemory(() => kv.getMany(['hash'], { consistency })))[0]?.collection, 'hash');
           }
           const both = await fromMemory(() => kv.transaction(async (tx) => [await tx.get('a'), await tx.get('é')]));
           assert.deepEqual(both, [a.value, z.value]);
           const ttlMs = (await fromMemory(() => kv.getEntry('brief')))?.ttlMs ?? 0;
           assert.ok(ttlMs > 400_000 && ttlMs <= 601_000, `${ttlMs}`);
-          assert.equal((await fromMemory(() => kv.getMany(['hash'])))[0]?.collection, 'hash');
           await assert.rejects(
             fromMemory(() => kv.getEntry('hash')),
             { code: 'ERAFT_WRONG_TYPE' },

@@ -58,7 +58,7 @@ interface ShardRead {
   readonly positions?: readonly number[];
 }
 
-type EntrySource = ValueSource & Pick<KvStateMachine, 'readDirect' | 'executedIndex'>;
+type EntrySource = ValueSource & Pick<KvStateMachine, 'readDirect' | 'readAcknowledged'>;
 
 export class EntryLookup {
   readonly values: ValueLookup;
@@ -193,8 +193,6 @@ export class EntryLookup {
   #readShard(read: ShardRead, flags: number): EntryReader | undefined {
     const batch = this.#encode(read.keys, flags);
     if (batch === undefined) return undefined;
-    // The executed index, which a stale read requires, can briefly be behind a write that was acknowledged.
-    if (read.freshness.kind === 'stale' && !this.#applyAcknowledgedWrites(read)) return undefined;
     let bytes = this.#readIntoOutput(read, batch);
     if (bytes === 0 && read.freshness.kind === 'soleVoter' && this.#applyAcknowledgedWrites(read))
       bytes = this.#readIntoOutput(read, batch);
@@ -214,7 +212,7 @@ export class EntryLookup {
   /** Returns the size of the ReadResult, or zero for a miss. */
   #readIntoOutput(read: ShardRead, batch: Uint8Array): number {
     const output = this.#readDirect(read, batch);
-    if (output.kind === 'written') return u32At(this.#output, 0);
+    if (output.kind === 'written') return output.bytes === 0 ? 0 : u32At(this.#output, 0);
     if (output.bytesNeeded > RESULT_BYTES_MAX) return 0;
     this.#output = new Uint8Array(Math.min(2 * output.bytesNeeded, RESULT_BYTES_MAX));
     return this.#readIntoOutput(read, batch);
@@ -229,7 +227,7 @@ export class EntryLookup {
         // The executed index would not do: it advances only after a write's result can be sent.
         return stateMachine.readDirect(group, batch, this.#output, freshness.commitIndex, freshness.dueCutoff);
       case 'stale':
-        return stateMachine.readDirect(group, batch, this.#output, stateMachine.executedIndex(group));
+        return stateMachine.readAcknowledged(group, batch, this.#output);
     }
   }
 
