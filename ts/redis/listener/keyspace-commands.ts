@@ -97,7 +97,7 @@ function keys(timeSlicer: TimeSlicer, session: Session, args: Args): Promise<Rep
   });
 }
 
-function resolveScanOptions(args: Args): { pattern: string; limit: number; type: string | undefined } {
+function parseScanOptions(args: Args): { pattern: string; limit: number; type: string | undefined } {
   if (!/^\d{1,20}$/.test(lowerCaseArg(args[1]))) throwRedisError('ERR invalid cursor');
   const options = { pattern: '*', limit: COUNT_DEFAULT, type: undefined as string | undefined };
   for (let index = 2; index < args.length; index += 2) {
@@ -129,7 +129,7 @@ function lastKeyOfCursor(cursors: MirroredCache, cursor: string): Buffer | undef
  */
 function scan(timeSlicer: TimeSlicer, session: Session, args: Args, cursors: MirroredCache): Promise<Reply> {
   return session.connection.replyMemory.assemble(async (encodeValue) => {
-    const { pattern, limit, type } = resolveScanOptions(args);
+    const { pattern, limit, type } = parseScanOptions(args);
     const gt = lastKeyOfCursor(cursors, toByteString(args[1]));
     const found: Reply[] = [];
     // The cursor stays '0' ("scan complete") unless the limit is reached.
@@ -223,7 +223,7 @@ export function keyspaceCommands({ timeSlicer, siblings }: Pick<RedisContext, 't
       run: (session, args) => keys(timeSlicer, session, args),
     },
     scan: {
-      ...patternCommand((args) => resolveScanOptions(args).pattern),
+      ...patternCommand((args) => parseScanOptions(args).pattern),
       run: (session, args) => scan(timeSlicer, session, args, cursors),
     },
     dbsize: { ...ALL_KEYS_COMMAND, run: dbSize },

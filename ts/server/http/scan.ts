@@ -29,7 +29,7 @@ const HEADERS = { 'Content-Type': 'application/x-ndjson' };
 export async function scan(exchange: Exchange, { kv }: HttpContext): Promise<HttpResponse | undefined> {
   const { request, response, signal } = exchange;
   const query = new Query(request.query, [...PARAMETERS, 'snapshot']);
-  const options = { ...resolveScanOptions(query, signal), snapshot: query.flag('snapshot') };
+  const options = { ...parseScanOptions(query, signal), snapshot: query.flag('snapshot') };
   if (request.method === 'HEAD') return sendHeadersOnly(exchange, HEADERS);
   // Only the shard at the range's lower bound is checked. '' is the start of the key space.
   exchange.rejectIfBusyAndLeaderless(options.gte ?? options.gt ?? options.prefix ?? '');
@@ -61,7 +61,7 @@ export async function scanPage(exchange: Exchange, { kv }: HttpContext): Promise
   const query = new Query(exchange.request.query, [...PARAMETERS, 'cursor']);
   const limit = query.integer('limit', 1, PAGE_LIMIT.max) ?? PAGE_LIMIT.default;
   const options = {
-    ...resolveScanOptions(query, exchange.signal),
+    ...parseScanOptions(query, exchange.signal),
     limit,
     pageBytes: PAGE_BYTES,
     cursor: query.text('cursor'),
@@ -76,7 +76,7 @@ export async function scanPage(exchange: Exchange, { kv }: HttpContext): Promise
   }
 }
 
-function resolveScanOptions(query: Query, signal: AbortSignal): ScanOptions {
+function parseScanOptions(query: Query, signal: AbortSignal): ScanOptions {
   const limit = query.integer('limit', 1, Number.MAX_SAFE_INTEGER);
   return {
     ...query.pick(BOUNDS),
