@@ -2,13 +2,14 @@
 import { copyBytes } from '../../base/bytes.js';
 import { errorMessage } from '../../base/errors.js';
 import { formatCount } from '../../base/format.js';
-import { type KeyRange, prefixRange } from '../../base/key-range.js';
+import { ALL_KEYS, type KeyRange, prefixRange } from '../../base/key-range.js';
 import { type ClientFlags, withClient } from '../../cli/commands/client-options.js';
 import {
   explainForbiddenRange,
   type KeyPrefixFlags,
   keyFromArgument,
   rejectUnsetBound,
+  tuplePrefixEnd,
 } from '../../cli/commands/key-options.js';
 import { EXIT, type ExitCode, UsageError } from '../../cli/exit.js';
 import { type Io, write, writeResultLine } from '../../cli/io.js';
@@ -53,8 +54,10 @@ function selectedRange(flags: RunningClusterFlags): KeyRange {
       'a restore into a running cluster needs exactly one selection of keys',
       'specify either --prefix or --all',
     );
-  if (prefix !== undefined) rejectUnsetBound('--prefix', prefix, 'restore');
-  return prefixRange(copyBytes(prefix === undefined ? '' : keyFromArgument(prefix, flags)));
+  if (prefix === undefined) return ALL_KEYS;
+  rejectUnsetBound('--prefix', prefix, 'restore');
+  const first = copyBytes(keyFromArgument(prefix, flags));
+  return flags.tupleKey === true ? { first, end: tuplePrefixEnd(first) } : prefixRange(first);
 }
 
 /** @throws UsageError unless the flags say what happens to existing keys. */

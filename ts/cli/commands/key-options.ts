@@ -106,14 +106,18 @@ export function addRangeFlags(command: CliCommand): CliCommand {
     .option('--to <key>', 'only keys less than this key', rejectRepetition);
 }
 
+/** As in the tuple codec, a prefix matches whole elements. This bound excludes a string that continues with \0. */
+export function tuplePrefixEnd(prefix: Uint8Array): Buffer {
+  return Buffer.concat([prefix, Buffer.of(0xff)]);
+}
+
 export function rangeFromFlags(flags: RangeFlags): RangeOptions {
   const options: ScanOptions = {};
   if (flags.prefix !== undefined) options.prefix = keyFromArgument(flags.prefix, flags);
   if (flags.from !== undefined) options.gte = keyFromArgument(flags.from, flags);
   if (flags.to !== undefined) options.lt = keyFromArgument(flags.to, flags);
   if (flags.tupleKey !== true || options.prefix === undefined) return options;
-  // As in the tuple codec, a prefix matches whole elements. It would otherwise match a string that continues with \0.
-  const end = Buffer.concat([Buffer.from(options.prefix), Buffer.of(0xff)]);
+  const end = tuplePrefixEnd(Buffer.from(options.prefix));
   return options.lt !== undefined && end.compare(Buffer.from(options.lt)) > 0 ? options : { ...options, lt: end };
 }
 
