@@ -50,7 +50,7 @@ export class Pool {
   used = 0;
   /** The number of requests or responses that make up `used`. */
   items = 0;
-  /** For a metric: the connections that were closed because this pool was full. Whoever closes one counts it. */
+  /** For a metric: the connections that were closed because this pool was full. The closing code increments it. */
   evictions = 0;
   readonly #usedByUser = new WeakMap<object, number>();
   readonly #usedByGroup = new NumberMap<{ amount: number }>();
