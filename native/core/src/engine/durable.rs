@@ -22,22 +22,63 @@ pub(super) fn await_durable(
         if let Some(error) = wal.failure() {
             return Err(error.into());
         }
-        if wal.progress().disk_full {
-            let message = "no disk space left for the log";
-            return Err(
-                EngineError::new(ErrorCode::DiskFull, message).with_errno(Some(libc::ENOSPC))
-            );
-        }
-        // `wal.step` returns false if it had no work. A failure or a full disk is reported by the
-        // next iteration.
-        if !stepped {
-            std::thread::sleep(POLL_INTERVAL);
-        } else if !wal.step() && wal.failure().is_none() && !wal.progress().disk_full {
-            return Err(EngineError::new(
-                ErrorCode::Failed,
-                "the log is making no progress",
-            ));
+        // A full disk alone is not an error, because the write may fit into the active segment.
+        let is_blocked = match stepped {
+            true => !wal.step(),
+            false => {
+                std::thread::sleep(POLL_INTERVAL);
+                wal.is_blocked_by_full_disk()
+            }
+        };
+        // A failure is reported by the next iteration.
+        if is_blocked && wal.durable_seq() < wal_seq && wal.failure().is_none() {
+            return Err(match !stepped || wal.progress().disk_full {
+                true => EngineError::new(ErrorCode::DiskFull, "no disk space left for the log")
+                    .with_errno(Some(libc::ENOSPC)),
+                false => EngineError::new(ErrorCode::Failed, "the log is making no progress"),
+            });
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::sys::MemoryFileSystem;
+    use crate::wal::{HardState, WalOptions};
+
+    const SEGMENT_BYTES: u64 = 64 * 1024;
+
+    #[test]
+    fn on_a_full_disk_only_a_write_that_does_not_fit_fails() {
+        for stepped in [true, false] {
+            let fs = Arc::new(MemoryFileSystem::new());
+            fs.set_capacity(Some(SEGMENT_BYTES * 3 / 2));
+            let mut options = WalOptions::stepped(SEGMENT_BYTES);
+            options.threads = !stepped;
+            let (wal, _) = Wal::open(fs, Path::new("/log"), options, Arc::new(|| ())).unwrap();
+            while !wal.progress().disk_full {
+                match stepped {
+                    true => _ = wal.step(),
+                    false => std::thread::yield_now(),
+                }
+            }
+            let save_term = |term| {
+                let state = HardState {
+                    term,
+                    ..HardState::default()
+                };
+                await_durable(&wal, stepped, wal.submit_hard_state(/* group */ 1, state))
+            };
+
+            save_term(1).unwrap();
+
+            let error = (2..SEGMENT_BYTES).find_map(|term| save_term(term).err());
+            assert_eq!(error.unwrap().code, ErrorCode::DiskFull);
+        }
+    }
 }

@@ -352,6 +352,13 @@ impl Wal {
         self.shared.progress()
     }
 
+    /// Returns true if the writer thread waits for disk space. `WalProgress::disk_full` is set
+    /// earlier, while the active segment may still have room.
+    pub fn is_blocked_by_full_disk(&self) -> bool {
+        let state = self.shared.state.lock();
+        state.last_write_failed || state.needed_spare_failed
+    }
+
     /// Returns the durable state of a group, or `None` if the group does not exist.
     pub fn durable_group(&self, group: u32) -> Option<DurableGroup> {
         let state = self.shared.state.lock();

@@ -85,6 +85,7 @@ impl Preallocator {
     /// The main loop of the preallocator thread.
     pub fn run(&mut self, shared: &SharedState) -> Result<(), WalError> {
         loop {
+            let was_spare_needed = shared.state.lock().writer_needs_spare;
             let made_progress = self.step(shared)?;
             let mut state = shared.state.lock();
             if state.failure.is_some() {
@@ -108,6 +109,7 @@ impl Preallocator {
                 continue;
             }
             if state.disk_full {
+                state.needed_spare_failed = was_spare_needed && state.writer_needs_spare;
                 shared
                     .wake_preallocator
                     .wait_for(&mut state, DISK_FULL_RETRY);
@@ -371,6 +373,7 @@ impl Preallocator {
         let was_full = {
             let mut state = shared.state.lock();
             state.writer_needs_spare = false;
+            state.needed_spare_failed = false;
             state.spares.push(Spare { path, file, bytes });
             shared.wake_writer.notify_all();
             std::mem::replace(&mut state.disk_full, false)

@@ -127,6 +127,8 @@ pub struct State {
     pub spares: Vec<Spare>,
     /// True while the writer thread waits for a spare.
     pub writer_needs_spare: bool,
+    /// True if the preallocator has found no disk space since the writer began to wait.
+    pub needed_spare_failed: bool,
     /// True while the store is out of disk space. The WAL then frees space for it by deleting all
     /// spares except a small one.
     pub store_disk_full: bool,
