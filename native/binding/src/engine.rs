@@ -1163,8 +1163,7 @@ impl Engine {
         group: u32,
     ) -> Result<Vec<EngineTxnLock>> {
         let id = to_u64("snapshotId", snapshot_id)?;
-        let pin = |store: &Store| store.cross_shard.pin(id, group);
-        let locks = self.handle.try_with_store(pin)?;
+        let locks = self.handle.pin_cross_shard_snapshot(id, group)?;
         Ok(locks.into_iter().map(EngineTxnLock::from).collect())
     }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::{Mutex, RwLock};
 use rustc_hash::FxHashMap;
 
-use crate::store::AppliedPosition;
+use crate::store::{AppliedPosition, IndexedConf};
 
 pub const META_GROUP: u32 = 1;
 
@@ -38,9 +38,6 @@ pub(crate) struct Group {
 /// Maximum number of configurations kept per group. Few are needed, because each membership change
 /// waits for the previous one.
 const CONFS_MAX: usize = 16;
-
-/// A log index, and the encoded configuration that starts there.
-pub(crate) type IndexedConf = (u64, Vec<u8>);
 
 /// Derives a group's durable `index` from WAL sequence numbers. `in_flight` holds (WAL sequence
 /// number, last index) for each of this group's submissions that is not yet known to be durable.
@@ -97,16 +94,19 @@ impl Group {
         }
     }
 
-    /// Calls `pin`, which returns some state of the group and its applied index. Returns that state
-    /// with the configuration at its index, which `record_conf` cannot drop in between.
-    pub fn pin_with_conf<T, E>(
+    /// Calls `pin`, which pins some state of the group, and may look up the configuration at that
+    /// state's index with its argument. `record_conf` cannot drop the configuration in between.
+    pub fn pin_with_conf<T>(
         &self,
-        pin: impl FnOnce() -> Result<(T, u64), E>,
-    ) -> Result<(T, Option<IndexedConf>), E> {
+        pin: impl FnOnce(&dyn Fn(u64) -> Option<IndexedConf>) -> T,
+    ) -> T {
         let confs = self.confs.lock();
-        let (state, index) = pin()?;
-        let conf = confs.iter().rfind(|(conf_index, _)| *conf_index <= index);
-        Ok((state, conf.cloned()))
+        pin(&|index| {
+            confs
+                .iter()
+                .rfind(|(conf_index, _)| *conf_index <= index)
+                .cloned()
+        })
     }
 
     /// Resets the group to the state of an installed snapshot, or to the initial state that a shard

@@ -25,7 +25,9 @@ use super::users_file::SavedUsers;
 use crate::command::parse_read;
 use crate::record;
 use crate::snapshot::PART_BYTES_MAX;
-use crate::store::{CachedRead, ReadCondition, SplitChild, Store, StoreError, StoreStatus};
+use crate::store::{
+    CachedRead, ReadCondition, SplitChild, Store, StoreError, StoreStatus, TxnLockInfo,
+};
 use crate::sys::Fault;
 use crate::wal::{Batch, DurableGroup, HardState, WalError, WalStatus};
 
@@ -838,6 +840,20 @@ impl EngineHandle {
         call: impl FnOnce(&Store) -> Result<R, StoreError>,
     ) -> Result<R, EngineError> {
         self.with_healthy_core(|core| Ok(call(&core.store.get())?))
+    }
+
+    /// Adds the group's applied state and its configuration to a cross-shard snapshot. Returns the
+    /// transaction locks on the group's keys.
+    pub fn pin_cross_shard_snapshot(
+        &self,
+        snapshot_id: u64,
+        group: u32,
+    ) -> Result<Vec<TxnLockInfo>, EngineError> {
+        self.with_healthy_core(|core| {
+            let snapshots = &core.store.get().cross_shard;
+            let replica = core.groups.get_or_create(group);
+            Ok(replica.pin_with_conf(|conf_at| snapshots.pin(snapshot_id, group, conf_at))?)
+        })
     }
 
     /// Starts a flush of the store in the background.

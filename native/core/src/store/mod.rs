@@ -69,7 +69,7 @@ pub use shard::key_range::KeyRange;
 pub use shard::live_bytes::measure_live_bytes;
 pub use shard::log_base::LogBase;
 pub use shard::merge::Deadlines;
-pub use shard::position::AppliedPosition;
+pub use shard::position::{AppliedPosition, IndexedConf};
 pub use shard::replace::{StagedState, is_valid_row};
 pub use shard::scrub::{Scrub, ScrubStep};
 pub use shard::split::SplitChild;

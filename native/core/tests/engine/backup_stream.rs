@@ -145,3 +145,22 @@ fn a_busy_backup_stream_does_not_starve_an_archive() {
     }
     assert_eq!(engine.dir.archive_files(), [snapshot_name((GROUP, 20, 1))]);
 }
+
+#[test]
+fn a_pinned_state_keeps_its_configuration_after_later_ones_are_applied() {
+    const SNAPSHOT_ID: u64 = 1;
+    let mut engine = DataDir::in_memory().open();
+    engine.append_and_apply(put("a", "1"));
+    engine.save_conf(GROUP, /* index */ 1, b"pinned").unwrap();
+    engine.pin_cross_shard_snapshot(SNAPSHOT_ID, GROUP).unwrap();
+    for index in 2..=3 {
+        engine.append_and_apply(put("a", "2"));
+        engine.save_conf(GROUP, index, b"later").unwrap();
+    }
+
+    let response = engine.request_and_wait(|id| engine.open_stream(GROUP, Some(SNAPSHOT_ID), id));
+    let stream = u32::from_le_bytes(response.unwrap().try_into().unwrap());
+
+    let header = parse_snapshot(&read_to_end(&engine, stream)).header;
+    assert_eq!(header.conf, Some((1, b"pinned".to_vec())));
+}

@@ -58,11 +58,11 @@ fn a_pinned_state_shows_no_split_that_the_published_key_range_lacks() {
     const SNAPSHOT_ID: u64 = 1;
     for _ in 0..REPETITIONS {
         split_during(|store| {
-            if store.cross_shard.pin(SNAPSHOT_ID, GROUP).is_err() {
+            if store.cross_shard.pin(SNAPSHOT_ID, GROUP, |_| None).is_err() {
                 return;
             }
             let (published, _) = store.key_range_and_size(GROUP).unwrap();
-            let pinned = store.cross_shard.export(SNAPSHOT_ID, GROUP).unwrap();
+            let (pinned, _) = store.cross_shard.export(SNAPSHOT_ID, GROUP).unwrap();
             assert!(pinned.key_range().end.is_empty() || *pinned.key_range() == published);
         });
     }

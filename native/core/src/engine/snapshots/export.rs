@@ -13,10 +13,10 @@ use std::sync::Arc;
 
 use super::stream::stream_lost;
 use crate::engine::error::EngineError;
-use crate::engine::groups::{Groups, IndexedConf};
+use crate::engine::groups::Groups;
 use crate::engine::store_slot::StoreSlot;
 use crate::snapshot::{Header, SnapshotId, SnapshotKind};
-use crate::store::{Export, KeyRange};
+use crate::store::{Export, IndexedConf, KeyRange};
 
 /// The multiplier of Fibonacci hashing, 2^64 divided by the golden ratio. It spreads a small number
 /// over all 64 bits.
@@ -43,32 +43,26 @@ impl Exporter {
         group: u32,
         cross_shard_snapshot_id: Option<u64>,
     ) -> Result<(Header, Export), EngineError> {
-        let pin = || self.pin(group, cross_shard_snapshot_id);
-        let (export, conf) = self.groups.get_or_create(group).pin_with_conf(pin)?;
+        let (export, conf) = match cross_shard_snapshot_id {
+            Some(id) => {
+                let part = self.store.get().cross_shard.export(id, group);
+                part.ok_or_else(stream_lost)?
+            }
+            None => self.pin_applied_state(group).ok_or_else(|| {
+                let message = "cannot create a snapshot: the group has not applied any entries";
+                EngineError::bad_request(message)
+            })?,
+        };
         self.started_count += 1;
         Ok((self.build_header(group, &export, conf), export))
     }
 
-    /// Returns the state to export, and its applied index.
-    fn pin(
-        &self,
-        group: u32,
-        cross_shard_snapshot_id: Option<u64>,
-    ) -> Result<(Export, u64), EngineError> {
-        let export = match cross_shard_snapshot_id {
-            Some(id) => self
-                .store
-                .get()
-                .cross_shard
-                .export(id, group)
-                .ok_or_else(stream_lost),
-            None => self.store.get().export(group).ok_or_else(|| {
-                let message = "cannot create a snapshot: the group has not applied any entries";
-                EngineError::bad_request(message)
-            }),
-        }?;
-        let index = export.applied().index;
-        Ok((export, index))
+    fn pin_applied_state(&self, group: u32) -> Option<(Export, Option<IndexedConf>)> {
+        self.groups.get_or_create(group).pin_with_conf(|conf_at| {
+            let export = self.store.get().export(group)?;
+            let conf = conf_at(export.applied().index);
+            Some((export, conf))
+        })
     }
 
     /// Returns the approximate size of the group's keys and values on disk.

@@ -15,10 +15,17 @@ use rustc_hash::FxHashMap;
 use crate::command::ReadRequest;
 use crate::store::shard::published::PublishedGroups;
 use crate::store::txn::payload::LockId;
-use crate::store::{Export, ReadSnapshot, StoreError, TxnLockInfo};
+use crate::store::{Export, IndexedConf, ReadSnapshot, StoreError, TxnLockInfo};
+
+#[derive(Clone)]
+struct Part {
+    snapshot: ReadSnapshot,
+    /// Kept for a backup, because the group forgets a configuration once it has been replaced.
+    conf: Option<IndexedConf>,
+}
 
 /// Keyed by whether a group holds system keys, and the start of its range.
-type Parts = BTreeMap<(bool, Vec<u8>), ReadSnapshot>;
+type Parts = BTreeMap<(bool, Vec<u8>), Part>;
 
 pub struct CrossShardSnapshots {
     published: Arc<PublishedGroups>,
@@ -33,11 +40,16 @@ impl CrossShardSnapshots {
 
     /// Adds the current state of `group` to a cross-shard snapshot, which is created if the id is
     /// new. That state stays readable even if the group is split or removed. Returns the locks on
-    /// its keys.
+    /// its keys. `conf_at` returns the group's configuration at a log index.
     ///
     /// Fails with `WrongShard` while a split is written but not yet published, because the caller
     /// detects splits by the published key range.
-    pub fn pin(&self, snapshot_id: u64, group: u32) -> Result<Vec<TxnLockInfo>, StoreError> {
+    pub fn pin(
+        &self,
+        snapshot_id: u64,
+        group: u32,
+        conf_at: impl FnOnce(u64) -> Option<IndexedConf>,
+    ) -> Result<Vec<TxnLockInfo>, StoreError> {
         let snapshot = self.published.snapshot(group)?;
         let descriptor = snapshot.descriptor();
         let locks = descriptor.txn_locks.prepared_infos();
@@ -47,11 +59,12 @@ impl CrossShardSnapshots {
             return Err(StoreError::WrongShard);
         }
         let position = (key_range.system, key_range.start.clone());
+        let conf = conf_at(snapshot.applied().index);
         self.by_id
             .lock()
             .entry(snapshot_id)
             .or_default()
-            .insert(position, snapshot);
+            .insert(position, Part { snapshot, conf });
         Ok(locks)
     }
 
@@ -66,8 +79,12 @@ impl CrossShardSnapshots {
         let mut by_id = self.by_id.lock();
         let parts = by_id.get_mut(&snapshot_id);
         parts
-            .and_then(|parts| parts.values_mut().find(|part| part.group() == group))
-            .and_then(|part| part.add_write_set_chunk(chunk))
+            .and_then(|parts| {
+                parts
+                    .values_mut()
+                    .find(|part| part.snapshot.group() == group)
+            })
+            .and_then(|part| part.snapshot.add_write_set_chunk(chunk))
             .ok_or(StoreError::SnapshotLost)
     }
 
@@ -84,19 +101,17 @@ impl CrossShardSnapshots {
         key: &[u8],
     ) -> Option<ReadSnapshot> {
         let by_id = self.by_id.lock();
-        let (_, snapshot) = by_id
+        let (_, part) = by_id
             .get(&snapshot_id)?
             .range(..=(/* system */ false, key.to_vec()))
             .next_back()?;
-        Some(snapshot.clone())
+        Some(part.snapshot.clone())
     }
 
-    fn part_for_group(&self, snapshot_id: u64, group: u32) -> Option<ReadSnapshot> {
+    fn part_for_group(&self, snapshot_id: u64, group: u32) -> Option<Part> {
         let by_id = self.by_id.lock();
-        let mut snapshots = by_id.get(&snapshot_id)?.values();
-        snapshots
-            .find(|snapshot| snapshot.group() == group)
-            .cloned()
+        let mut parts = by_id.get(&snapshot_id)?.values();
+        parts.find(|part| part.snapshot.group() == group).cloned()
     }
 
     /// Returns the cross-shard snapshot that the request specifies, or else `current`.
@@ -127,8 +142,8 @@ impl CrossShardSnapshots {
         chunk_index: usize,
     ) -> Result<Vec<u8>, StoreError> {
         let lock_id = lock_id.try_into().map_err(|_| StoreError::SnapshotLost)?;
-        let snapshot = self.part_for_group(snapshot_id, coordinator);
-        let snapshot = snapshot.ok_or(StoreError::SnapshotLost)?;
+        let part = self.part_for_group(snapshot_id, coordinator);
+        let snapshot = part.ok_or(StoreError::SnapshotLost)?.snapshot;
         let txn_locks = &snapshot.descriptor().txn_locks;
         Ok(txn_locks
             .write_set_chunk(LockId(lock_id), chunk_index as u32)
@@ -136,7 +151,8 @@ impl CrossShardSnapshots {
     }
 
     /// Starts an export of the snapshot's part of `group`, if this node holds it.
-    pub fn export(&self, snapshot_id: u64, group: u32) -> Option<Export> {
-        self.part_for_group(snapshot_id, group).map(Export::new)
+    pub fn export(&self, snapshot_id: u64, group: u32) -> Option<(Export, Option<IndexedConf>)> {
+        let part = self.part_for_group(snapshot_id, group)?;
+        Some((Export::new(part.snapshot), part.conf))
     }
 }

@@ -3,6 +3,9 @@
 use crate::store::RealTime;
 use crate::store::expiry::clock::ExpiryClock;
 
+/// A log index, and the encoded Raft configuration that starts there.
+pub type IndexedConf = (u64, Vec<u8>);
+
 /// How far a group has applied its log. `index`, `term` and `time` are those of the last record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AppliedPosition {
