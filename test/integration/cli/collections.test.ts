@@ -22,7 +22,7 @@ transferTest('an export has the collections of its snapshot, and an import repla
   await fillCollections(call);
   await store.put('plain', 'x');
   const expected = await describeCollections(call);
-  const chunks = new Exporter(store, 'cluster', new Uint8Array()).read();
+  const chunks = new Exporter(store, 'cluster', { prefix: Buffer.alloc(0) }).read();
   const header = (await chunks.next()).value;
   await call('ltrim', 'list', 5, 10);
   await call('del', 'zset', 'stream');

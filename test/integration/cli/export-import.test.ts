@@ -56,6 +56,27 @@ transferTest('the JSON output of a scan with a tuple key can be imported', async
   assert.deepEqual(await dump(), expected);
 });
 
+transferTest(
+  'a tuple prefix selects only whole elements, in an export and in an import',
+  async ({ store, run, dump }) => {
+    const selection = ['--tuple-key', '--prefix', '["ada"]'];
+    await run(['put', '--tuple-key', '["ada", 1]', 'v']);
+    const expected = await dump();
+    assert.equal((await run(['put', '--tuple-key', '["ada\\u0000x", 1]', 'v'])).code, EXIT.ok);
+    const selected = await run(['export', ...selection]);
+    const everything = await run(['export']);
+
+    for (const [{ stdout }, flags] of [
+      [selected, []],
+      [everything, selection],
+    ] as const) {
+      await store.deleteRange({ gte: '' });
+      assert.equal((await run(['import', '-', ...flags], stdout)).code, EXIT.ok);
+      assert.deepEqual(await dump(), expected);
+    }
+  },
+);
+
 transferTest('a bad line is reported with its number, and the import resumes there', async ({ store, run, dump }) => {
   const badLines = [
     ...['{"key":', 'null', '[]', '{"key":"b"}', '{"key":"b","value":1}', '{"key":"b","value":"\\ud800"}'],
@@ -143,7 +164,7 @@ storeTest('an export keeps its snapshot while the reader pauses for longer than 
   const store = await open({ tuning: { readSnapshotIdleMs } });
   await store.cluster.split('m');
   await store.putAll(entriesOf('az'));
-  const pages = new Exporter(store, 'cluster', new Uint8Array()).read();
+  const pages = new Exporter(store, 'cluster', { prefix: Buffer.alloc(0) }).read();
   await pages.next();
   await pages.next();
   await store.put('z', 'changed');

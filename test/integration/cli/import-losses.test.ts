@@ -166,7 +166,7 @@ for (const program of ['redis-server', 'eraft-redis8', 'valkey-server']) {
     let lastPosition: string | undefined;
     async function readWhile(change: () => Promise<unknown>, resume?: string): Promise<void> {
       const server = resolveSourceServer(`${source.url}/0`, {}, {}, 60_000);
-      const reader = new RedisSource(server, { prefix: Buffer.alloc(0), resume }, new Losses({}, () => {}));
+      const reader = new RedisSource(server, { range: { prefix: Buffer.alloc(0) }, resume }, new Losses({}, () => {}));
       try {
         for await (const { position } of reader.read()) {
           lastPosition = position ?? lastPosition;

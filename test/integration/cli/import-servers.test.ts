@@ -9,6 +9,7 @@ import { LIMITS } from '../../../ts/base/limits.js';
 import { EXIT } from '../../../ts/cli/exit.js';
 import { EtcdGateway } from '../../../ts/cli/transfer/etcd-gateway.js';
 import { resolveSourceServer, sourceError } from '../../../ts/cli/transfer/source-server.js';
+import { codecs } from '../../../ts/index.js';
 import { textOf } from '../../../ts/redis/client/elements.js';
 import { databasePrefix, storedKey } from '../../../ts/redis/proto/databases.js';
 import { issueNodeCert, writePemFiles } from '../../support/certificates.js';
@@ -212,3 +213,25 @@ test('the error of a source with an IPv6 address shows the host in brackets', ()
   const server = resolveSourceServer('redis://[::1]', {}, {}, 60_000);
   assert.match(String(sourceError(server, new Error('refused'))), /\[::1\]:6379/);
 });
+
+transferTest(
+  'a tuple prefix selects only whole elements, in the source and in the cluster',
+  async ({ dir, run, store }) => {
+    await using redis = await startRedis(dir);
+    await using etcd = await startEtcd(dir);
+    const keyOf = (name: string) => Buffer.from(codecs.tuple<[string, number]>().encode([name, 1]));
+    const [selected, other] = [keyOf('ada'), keyOf('ada\0x')];
+    for (const key of [selected, other]) await Promise.all([redis.client.set(key, 'new'), etcd.put(key, 'new')]);
+    await store.put(other, 'old');
+
+    for (const source of [[redis.url], etcd.source()]) {
+      await store.delete(selected);
+      const { code, stderr } = await run(['import', ...source, '--tuple-key', '--prefix', '["ada"]']);
+      assert.equal(code, EXIT.ok, stderr);
+      assert.deepEqual(
+        [await store.as('bytes', 'utf8').get(selected), await store.as('bytes', 'utf8').get(other)],
+        ['new', 'old'],
+      );
+    }
+  },
+);

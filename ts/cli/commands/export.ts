@@ -92,9 +92,9 @@ async function exportKeys(argument: string | undefined, flags: ExportFlags, io: 
   if (file === '-' && flags.resume)
     throw new UsageError('--resume needs a file', 'standard output cannot be read back', 'name the file of the export');
   const output = file === '-' ? undefined : resolveOutputFile(file, flags);
-  const prefix = prefixFromFlags(flags);
+  const range = prefixFromFlags(flags);
   const run = (client: Client): Promise<void> => {
-    const exporter = new Exporter(client, client.clusterId, prefix);
+    const exporter = new Exporter(client, client.clusterId, range);
     return output === undefined ? exportToStdout(exporter, io) : exportToFile(exporter, output, flags, io);
   };
   await withClient(flags, io, run, TIMEOUT_MS).catch((error: unknown) => {

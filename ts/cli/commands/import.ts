@@ -29,8 +29,7 @@ interface ImportFlags extends ClientFlags, KeyPrefixFlags, LossFlags, SourceServ
 }
 
 async function createSource(name: string, flags: ImportFlags, io: Io, losses: Losses): Promise<ImportSource> {
-  const prefix = prefixFromFlags(flags);
-  const selection = { prefix, resume: flags.resume };
+  const selection = { range: prefixFromFlags(flags), resume: flags.resume };
   if (URL_PATTERN.test(name)) {
     const server = resolveSourceServer(name, flags, io.environment, resolveTimeout(flags, io, TIMEOUT_MS));
     const Source =
@@ -71,7 +70,7 @@ async function requireEmptyRanges(kv: Client, { ranges }: ImportSource): Promise
 
 /** Adds the import to the cluster's event log, so that an operator can find the time before keys were replaced. */
 async function recordOverwriteEvent({ cluster }: Client, flags: ImportFlags): Promise<void> {
-  const prefix = prefixFromFlags(flags).toString('base64');
+  const prefix = prefixFromFlags(flags).prefix.toString('base64');
   await cluster.controlBackup({ type: 'import', prefix }).catch((error: unknown) => {
     // The source may have only keys that this user can write, although the selection is wider.
     if (!EraftError.is(error) || error.code !== 'ERAFT_FORBIDDEN') throw error;

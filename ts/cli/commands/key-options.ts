@@ -6,6 +6,7 @@ import type { RangeOptions, ScanOptions } from '../../client/key-value.js';
 import type { CliCommand } from '../command.js';
 import { invalidValue, UsageError } from '../exit.js';
 import { InvalidArgumentError, Option } from '../libraries/commander.js';
+import type { PrefixRange } from '../transfer/source.js';
 
 /** The flags that select the notation of key arguments. */
 export interface KeyFlags {
@@ -86,18 +87,14 @@ export function addPrefixFlag(command: CliCommand): CliCommand {
   return command.option('--prefix <prefix>', 'only keys that start with this', rejectRepetition);
 }
 
-/**
- * Returns the bytes of an optional --prefix. It refuses the values that an unset shell variable produces.
- *
- * Export headers, resume positions and the event log identify a selection by these bytes alone. So unlike in
- * `rangeFromFlags`, a tuple prefix has no upper bound: `["ada"]` also selects a string that continues "ada" with \0.
- */
-export function prefixFromFlags(flags: KeyPrefixFlags): Buffer {
+/** Returns the keys that an optional --prefix selects. It refuses the values that an unset shell variable produces. */
+export function prefixFromFlags(flags: KeyPrefixFlags): PrefixRange {
   const { prefix } = flags;
-  if (prefix === undefined) return Buffer.alloc(0);
+  if (prefix === undefined) return { prefix: Buffer.alloc(0) };
   if (prefix === '') throw invalidValue('--prefix', prefix, 'it is empty', 'omit the option to select every key');
   rejectOptionAsValue('--prefix', prefix);
-  return Buffer.from(keyFromArgument(prefix, flags));
+  const bytes = Buffer.from(keyFromArgument(prefix, flags));
+  return flags.tupleKey === true ? { prefix: bytes, lt: tuplePrefixEnd(bytes) } : { prefix: bytes };
 }
 
 export function addRangeFlags(command: CliCommand): CliCommand {

@@ -39,7 +39,7 @@ export class EtcdSource implements ImportSource {
   #pageKeys = 1;
 
   constructor(server: SourceServer, selection: Selection, losses: Losses) {
-    this.ranges = [{ prefix: selection.prefix }];
+    this.ranges = [selection.range];
     this.#server = server;
     this.#selection = selection;
     this.#losses = losses;
@@ -68,11 +68,11 @@ export class EtcdSource implements ImportSource {
   }
 
   async #findStart(): Promise<{ scanId: string; revision: string; key: Buffer }> {
-    const { prefix, resume } = this.#selection;
-    const first = prefix.length === 0 ? ZERO_BYTE : prefix;
+    const { range, resume } = this.#selection;
+    const first = range.prefix.length === 0 ? ZERO_BYTE : range.prefix;
     const request = { key: first.toString('base64'), count_only: true };
     const { header } = await this.#gateway.call<RangeResponse>('kv/range', request);
-    const scanId = fingerprint(header.cluster_id, prefix);
+    const scanId = fingerprint(header.cluster_id, range);
     if (resume === undefined) return { scanId, revision: header.revision, key: first };
     const [, resumedId, revision = '', key = ''] = /^(\w+)\.([1-9]\d*)\.([\w-]+)$/.exec(resume) ?? [];
     if (resumedId !== scanId) throw cannotResume('it belongs to another etcd cluster or prefix');
@@ -94,7 +94,8 @@ export class EtcdSource implements ImportSource {
   }
 
   async #readPage(first: Buffer, revision: string): Promise<RangeResponse> {
-    const end = Buffer.from(prefixEnd(this.#selection.prefix) ?? ZERO_BYTE);
+    const { prefix, lt } = this.#selection.range;
+    const end = Buffer.from(lt ?? prefixEnd(prefix) ?? ZERO_BYTE);
     const limit = this.#pageKeys;
     try {
       const request = { key: first.toString('base64'), range_end: end.toString('base64'), revision, limit };

@@ -6,7 +6,17 @@ import { type Bytes, toJsonBytes } from '../../base/bytes.js';
 import type { Entry, KeyValue, Snapshot } from '../../client/key-value.js';
 import { UsageError } from '../exit.js';
 import { type CollectionPart, concatenate, readStoredParts } from './collection-parts.js';
-import { FORMAT, formatEntry, formatMetadata, formatPart, type Line, parseLine, readLines } from './json-lines.js';
+import {
+  FORMAT,
+  formatEntry,
+  formatMetadata,
+  formatPart,
+  type Header,
+  type Line,
+  parseLine,
+  readLines,
+} from './json-lines.js';
+import type { PrefixRange } from './source.js';
 
 const KEEP_ALIVE_INTERVAL_MS = 500;
 const CHUNK_CHARS = 256 * 1024;
@@ -17,25 +27,25 @@ export class Exporter {
   snapshots = 0;
   readonly #kv: Pick<KeyValue, 'snapshot'>;
   readonly #cluster: string;
-  readonly #prefix: Uint8Array;
+  readonly #range: PrefixRange;
   /** After `resumeFrom`, excludes the keys that the file already has. */
   #remaining: { readonly gt?: Bytes } = {};
 
-  constructor(kv: Pick<KeyValue, 'snapshot'>, cluster: string, prefix: Uint8Array) {
+  constructor(kv: Pick<KeyValue, 'snapshot'>, cluster: string, range: PrefixRange) {
     this.#kv = kv;
     this.#cluster = cluster;
-    this.#prefix = prefix;
+    this.#range = range;
   }
 
   /** Yields the text of the export, one page at a time. */
   async *read(): AsyncGenerator<string> {
-    const snapshot = await this.#kv.snapshot({ prefix: this.#prefix, ...this.#remaining });
+    const snapshot = await this.#kv.snapshot({ ...this.#range, ...this.#remaining });
     const keepAlive = this.#keepAlive(snapshot);
     try {
       const now = new Date().toISOString();
       this.snapshots++;
       yield this.snapshots === 1
-        ? formatMetadata({ format: FORMAT, exportedAt: now, cluster: this.#cluster, prefix: toJsonBytes(this.#prefix) })
+        ? formatMetadata({ format: FORMAT, exportedAt: now, cluster: this.#cluster, ...headerFields(this.#range) })
         : formatMetadata({ resumedAt: now });
       for await (const page of snapshot.scan({ skipLocks: true }).pages()) {
         yield* formatPage(snapshot, page);
@@ -101,9 +111,15 @@ export class Exporter {
   #assertSameExport(line: Line, path: string): void {
     if (!('format' in line)) throw cannotResume(path, 'it is not an export');
     if (line.cluster !== this.#cluster) throw cannotResume(path, 'it is an export of another cluster');
-    if (!isDeepStrictEqual(line.prefix, toJsonBytes(this.#prefix)))
-      throw cannotResume(path, `it is an export of the prefix ${JSON.stringify(line.prefix)}`);
+    const { prefix, isTuplePrefix } = headerFields(this.#range);
+    const kind = line.isTuplePrefix ? 'tuple prefix' : 'prefix';
+    if (!isDeepStrictEqual(line.prefix, prefix) || line.isTuplePrefix !== isTuplePrefix)
+      throw cannotResume(path, `it is an export of the ${kind} ${JSON.stringify(line.prefix)}`);
   }
+}
+
+function headerFields({ prefix, lt }: PrefixRange): Pick<Header, 'prefix' | 'isTuplePrefix'> {
+  return { prefix: toJsonBytes(prefix), ...(lt && { isTuplePrefix: true }) };
 }
 
 /** Yields the lines of a page in key order. A collection can have any size, so its text is yielded in chunks. */

@@ -11,10 +11,12 @@ import type { CollectionPart } from './collection-parts.js';
 import { type Line, parseLine, readLines } from './json-lines.js';
 import {
   cannotResume,
+  containsKey,
   FINGERPRINT_DIGITS,
   fingerprint,
   type ImportBatch,
   type ImportSource,
+  type PrefixRange,
   type Selection,
 } from './source.js';
 
@@ -25,7 +27,7 @@ const RDB_SIGNATURE_BYTES = 9;
 export class FileSource implements ImportSource {
   readonly ranges: ImportSource['ranges'];
   readonly #open: () => Readable;
-  readonly #prefix: Buffer;
+  readonly #range: PrefixRange;
   readonly #resume: string;
   /** The line number in `#resume`. Earlier lines are checked, but not imported. */
   readonly #firstLine: number;
@@ -45,10 +47,10 @@ export class FileSource implements ImportSource {
   /** The keys of `#parts`. */
   readonly #partKeys = new Set<string>();
 
-  constructor(open: () => Readable, { prefix, resume = '1' }: Selection, warn: (message: string) => void) {
-    this.ranges = [{ prefix }];
+  constructor(open: () => Readable, { range, resume = '1' }: Selection, warn: (message: string) => void) {
+    this.ranges = [range];
     this.#open = open;
-    this.#prefix = prefix;
+    this.#range = range;
     this.#resume = resume;
     this.#firstLine = integerArgument('--resume', resume.replace(LEADING_FINGERPRINT, ''), 1);
     this.#warn = warn;
@@ -120,8 +122,7 @@ export class FileSource implements ImportSource {
   }
 
   #isSelected({ key }: Pick<PutEntry, 'key'>): boolean {
-    if (this.#nextLine < this.#firstLine) return false;
-    return this.#prefix.length === 0 || this.#prefix.equals(Buffer.from(key).subarray(0, this.#prefix.length));
+    return this.#nextLine >= this.#firstLine && containsKey(this.#range, key);
   }
 
   /**
@@ -141,7 +142,7 @@ export class FileSource implements ImportSource {
       if (this.#exportedKeys !== undefined)
         throw new SyntaxError('it starts an export, but the previous one has no end');
       this.#exportedKeys = 0;
-      this.#positionPrefix = `${fingerprint(this.#positionPrefix + json, this.#prefix)}.`;
+      this.#positionPrefix = `${fingerprint(this.#positionPrefix + json, this.#range)}.`;
     } else if ('end' in line) {
       if (this.#exportedKeys === undefined) throw new SyntaxError('it ends an export whose first line is missing');
       if (line.keys !== this.#exportedKeys)

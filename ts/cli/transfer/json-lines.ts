@@ -20,6 +20,7 @@ export interface Header {
   readonly exportedAt: string;
   readonly cluster: string;
   readonly prefix: JsonBytes;
+  readonly isTuplePrefix?: true;
 }
 
 /** Precedes the entries that a resumed export read from a newer snapshot. */

@@ -15,9 +15,11 @@ import { findSizeProblem } from '../../cli/transfer/json-lines.js';
 import type { Losses } from '../../cli/transfer/losses.js';
 import {
   cannotResume,
+  containsKey,
   fingerprint,
   type ImportBatch,
   type ImportSource,
+  type PrefixRange,
   type Selection,
 } from '../../cli/transfer/source.js';
 import { type SourceServer, sourceError } from '../../cli/transfer/source-server.js';
@@ -55,10 +57,7 @@ export class RedisSource implements ImportSource {
 
   constructor(server: SourceServer, selection: Selection, losses: Losses) {
     const databases = server.database === undefined ? [...Array(DATABASE_COUNT).keys()] : [server.database];
-    this.ranges = databases.flatMap((database) => {
-      const prefix = Buffer.concat([Buffer.from(databasePrefix(database)), selection.prefix]);
-      return databaseRanges(database).map((range) => ({ ...range, prefix }));
-    });
+    this.ranges = databases.flatMap((database) => storedRanges(database, selection.range));
     this.#server = server;
     this.#selection = selection;
     this.#losses = losses;
@@ -112,7 +111,7 @@ export class RedisSource implements ImportSource {
         'load the RDB file of each primary into a standalone Redis, and import from there',
       );
     const runId = /^run_id:(\w+)/m.exec(info)?.[1];
-    return runId && fingerprint(`${runId}/${this.#server.database}`, this.#selection.prefix);
+    return runId && fingerprint(`${runId}/${this.#server.database}`, this.#selection.range);
   }
 
   /** Reports what the server holds outside its keys, and whether it lacks keys of its primary. */
@@ -186,13 +185,14 @@ export class RedisSource implements ImportSource {
 
   /** Reads the selected database. An empty batch before each SCAN carries the position at which to resume. */
   async *#scan(scanId: string | undefined, firstCursor: string, writes: WriteDetector): AsyncGenerator<ImportBatch> {
-    const { prefix } = this.#selection;
-    const pattern = Buffer.from(`${prefix.toString('latin1').replace(/[\\*?[\]]/g, '\\$&')}*`, 'latin1');
+    const { range } = this.#selection;
+    const pattern = Buffer.from(`${range.prefix.toString('latin1').replace(/[\\*?[\]]/g, '\\$&')}*`, 'latin1');
     let cursor = firstCursor;
     do {
       yield { entries: [], position: scanId && `${scanId}.${this.#database}.${cursor}.${writes.calls}` };
       const reply = await this.#redis.callBuffer('SCAN', cursor, 'MATCH', pattern, 'COUNT', SCAN_COUNT);
-      const [next, keys] = reply as [Buffer, Buffer[]];
+      const [next, matches] = reply as [Buffer, Buffer[]];
+      const keys = matches.filter((key) => containsKey(range, key));
       const types = await this.#queryEach('type', keys);
       for (const group of await this.#groupBySize(keys, types))
         yield { entries: await this.#fetch(group), position: undefined };
@@ -323,5 +323,15 @@ function unwrapReplies(replies: [Error | null, unknown][] | null): unknown[] {
   return (replies ?? []).map(([error, reply]) => {
     if (error !== null) throw error;
     return reply;
+  });
+}
+
+/** Returns the keys of the cluster that hold the selected keys of a database. */
+function storedRanges(database: number, { prefix, lt }: PrefixRange): ImportSource['ranges'] {
+  const storedPrefix = Buffer.concat([Buffer.from(databasePrefix(database)), prefix]);
+  const end = lt && storedKey(database, lt);
+  return databaseRanges(database).map((range) => {
+    const endsEarlier = end !== undefined && (range.lt === undefined || end.compare(Buffer.from(range.lt)) < 0);
+    return { ...range, prefix: storedPrefix, ...(endsEarlier && { lt: end }) };
   });
 }
