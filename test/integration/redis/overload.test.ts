@@ -37,10 +37,6 @@ const LOADS: Record<string, () => [commands: string[][], replies: string]> = {
   'a reply that is read in parts': () => [[['mget', ...times(3, ['a', 'z']).flat()]], array(times(6, bulk(VALUE)))],
   'a streamed reply': () => [[['lrange', 'list', '0', '-1']], array(times(3, bulk(VALUE)))],
   'a listing of keys': () => [[['keys', 'k*']], array(LONG_KEYS.map(bulk))],
-  'a large reply from the log': () => [
-    [['multi'], ...times(5, ['getex', 'a']), ['exec']],
-    OK + QUEUED.repeat(5) + array(times(5, bulk(VALUE))),
-  ],
   'a blocking read': () => [
     [['xread', 'block', '0', 'streams', 's', '0']],
     array([array([bulk('s'), array([array([bulk('1-1'), array([bulk('f'), bulk(VALUE)])])])])]),
@@ -90,6 +86,32 @@ redisTest(
       assert.deepEqual([await redis.set('small', name), await redis.get('small')], ['OK', name]);
       await Promise.all(sockets.map((socket) => expectReplies(socket, expected, name)));
     }
+    await eventually(async () => assert.equal(await metricOf(fixture, USED_BYTES), 0));
+  },
+  OPTIONS,
+);
+
+redisTest(
+  'writes with large replies wait while unread replies fill the memory, and all get their replies',
+  async (fixture) => {
+    const { redis, port } = fixture;
+    await redis.set('a', VALUE);
+    const request = encode([['multi'], ...times(5, ['getex', 'a']), ['set', 'b', ''], ['exec']]);
+    const expected = Buffer.from(OK + QUEUED.repeat(6) + array([...times(5, bulk(VALUE)), OK]));
+    const startHalf = async (): Promise<Socket[]> => {
+      const sockets = times(CLIENTS / 2, request).map((bytes) => send(port, bytes));
+      await Promise.all(sockets.map((socket) => once(socket, 'readable')));
+      // This write follows the transactions in the log, unless they wait for memory.
+      await redis.del('b');
+      return sockets;
+    };
+    // A write that has started cannot wait. The replies of half the clients fit into the 64 MiB that are tolerated.
+    const first = await startHalf();
+    await eventually(async () => assert.ok((await metricOf(fixture, USED_BYTES)) >= OPTIONS.tuning.redisBytesTotalMax));
+    const second = await startHalf();
+
+    await Promise.all([...first, ...second].map((socket) => expectReplies(socket, expected, 'a transaction')));
+    assert.equal(await redis.exists('b'), 1, 'a transaction has waited until replies were read');
     await eventually(async () => assert.equal(await metricOf(fixture, USED_BYTES), 0));
   },
   OPTIONS,
