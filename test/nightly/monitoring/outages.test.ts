@@ -38,6 +38,7 @@ interface Outage {
   readonly mayNode1Stop?: true;
   /** Gives the nodes certificates. TLS stays optional, so that the test's clients need none. */
   readonly hasTls?: true;
+  readonly flags?: readonly string[];
 }
 
 const KEY = 'z';
@@ -97,14 +98,17 @@ const OUTAGES: Readonly<Record<string, Outage>> = {
     mayNode1Stop: true,
   },
   'a node is overloaded': {
+    flags: ['--connections-max', '64'], // also limits the requests that wait for a lock
     async inject({ cluster, client }) {
-      // Far more requests wait for a lock than the node admits.
       await client.lock('held');
-      const url = `http://${cluster.endpoints[2]}/v1/lock/acquire?key=held&wait=true&timeout=3000`;
-      const statuses = await Promise.all(
-        Array.from({ length: 800 }, async () => (await fetch(url, { method: 'POST' })).status),
-      );
-      assert.ok(statuses.includes(429), `${[...new Set(statuses)]}`);
+      const url = `http://${cluster.endpoints[2]}/v1/lock/acquire?key=held&wait=true&timeout=60000`;
+      const acquire = async (): Promise<number> => {
+        const response = await fetch(url, { method: 'POST' });
+        await response.arrayBuffer();
+        return response.status;
+      };
+      assert.equal(await Promise.any(Array.from({ length: 65 }, acquire)), 429);
+      for (let i = 0; i < 500; i++) assert.equal(await acquire(), 429);
     },
     alerts: ['Overloaded'],
     finding: 'overloaded',
@@ -376,7 +380,7 @@ async function assertReported(setup: Setup, { alerts, finding, probes, mayNode1S
 }
 
 async function testOutage(outage: Outage, dir: string): Promise<void> {
-  const flags = ['--memory-bytes', '256MiB', '--poll-micros', '0'];
+  const flags = ['--memory-bytes', '256MiB', '--poll-micros', '0', ...(outage.flags ?? [])];
   if (outage.hasTls) for (const id of [1, 2, 3]) await writeCertificate(dir, id, /* days */ 90);
   const flagsOf = (id: number) => (outage.hasTls ? tlsFlags(dir, id) : []);
   const cluster = await ProcessCluster.start({ faultyDisks: true, partitionable: true, flags, flagsOf });
