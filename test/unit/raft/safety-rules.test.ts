@@ -247,6 +247,17 @@ describe('safety rule 4: applied index <= min(commit index, local durable index)
     assert.deepEqual([cluster.raft(1).term, cluster.raft(1).commit], [2, 1]);
   });
 
+  test('the commit of a configuration is persisted, although no later entry is written', () => {
+    const cluster = new TestCluster({ voters: [1, 2, 3] });
+    cluster.elect(1);
+    assert.equal(cluster.replica(1).changeMembers({ voters: [1, 2], learners: [3] }), null);
+    cluster.stabilize();
+    const { commit } = cluster.raft(1);
+    cluster.replica(2).crash();
+    cluster.replica(2).restart();
+    assert.equal(cluster.raft(2).commit, commit);
+  });
+
   test('the constructor throws if the applied index is beyond the end of the log', () => {
     const disk = diskWith([1, 1], { term: 1, vote: 0, commit: 2 });
     const config = { ...DEFAULT_CONFIG, id: 1 };
