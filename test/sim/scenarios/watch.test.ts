@@ -9,6 +9,7 @@ import { LIMITS } from '../../../ts/base/limits.js';
 import type { Watch } from '../../../ts/client/key-value.js';
 import { goldenFile } from '../../support/golden.js';
 import { assertMentions, goldenErrors } from '../../support/messages.js';
+import { replicaOf } from '../../support/scenarios/store-damage.js';
 import { seededTest, seeds } from '../../support/seeds.js';
 import { DIGIT_KEYS, ShardedHarness } from '../../support/simulated/sharded-harness.js';
 
@@ -239,6 +240,23 @@ test('a backlog of expired keys is deleted in growing batches, with one command 
   assert.ok(searches.callCount() < 20, `${searches.callCount()} searches`);
   const { revision } = await harness.runUntilDone(kv.put('last', ''));
   assert.ok(revision < 2 * keys.length + 50, `${revision} commands`);
+});
+
+test('after a batch of deletions that is not full, the next search waits until it is applied', async (t) => {
+  await using harness = await ShardedHarness.open({ seed: 12, nodes: 1, splits: '' });
+  const { stateMachine } = harness.sim.node(1).storage ?? assert.fail();
+  const findExpired = stateMachine.findExpired.bind(stateMachine);
+  const unappliedAtSearch = new Set<number>();
+  t.mock.method(stateMachine, 'findExpired', (group: number, tag: number, keysWanted: number) => {
+    const { applyTarget, appliedIndex } = replicaOf(harness, 1, group);
+    unappliedAtSearch.add(applyTarget - appliedIndex);
+    findExpired(group, tag, keysWanted);
+  });
+  for (const key of DIGIT_KEYS) {
+    await harness.runUntilDone(harness.textKv.put(key, '', { ttlMs: 100 }));
+    await harness.runFor(1_000);
+  }
+  assert.deepEqual([...unappliedAtSearch], [0]);
 });
 
 test('a mass expiry yields to a client, but deletes keys at least as fast as the client writes', async (t) => {
