@@ -448,6 +448,7 @@ test('a paused former leader does not recreate a promoted learner on a node that
   await rollBackNode6(harness);
   sim.node(4).resume();
   await harness.runFor(2_000);
+  assert.equal(sim.node(6).multiRaft?.find(SHARD)?.role, undefined);
   await harness.crash(5);
   sim.hub.heal();
   await harness.runFor(LONG_WAIT_MS);
