@@ -142,41 +142,43 @@ test('a message that arrives during a streamed reply follows it', async () => {
   assert.ok(received.join('') === `*${ELEMENT_COUNT}\r\n${bulk(ELEMENT).repeat(ELEMENT_COUNT)}`.repeat(8) + message);
 });
 
-test("reads between pipelined writes keep their place during the store's first split", async () => {
-  await using harness = await ShardedHarness.open({ seed: 1, nodes: 3, splits: '' });
-  const { sim } = harness;
-  /** Zero if a node cannot read the key from memory, because its shard is being created or it is locked. Others may lag. */
-  const lengthOf = (key: string): number => {
-    const values = sim.ids.map((id) => sim.kvNode(id).service.cachedReads.tryRead(key, /* isLinearizable */ false));
-    return values.includes(null) ? 0 : Math.max(...values.map((value) => value?.length ?? 0));
-  };
-  // Each connection appends to two keys, which the split separates. The reads make the order of the writes strict.
-  const clients = sim.ids.map((id) => ({ ...connect(harness, id), first: `z${id}`, second: `a${id}` }));
-  const assertOrder = (): void => {
-    for (const { first, second } of clients) {
-      const [earlier, later] = [lengthOf(first), lengthOf(second)];
-      if (earlier > 0 && later > 0) assert.ok(later <= earlier && earlier <= later + 1, `${earlier} and ${later}`);
+// Only about one seed in four has a schedule in which the requests could be reordered.
+for (const seed of [3, 8, 11])
+  test(`reads between pipelined writes keep their place during the store's first split, seed ${seed}`, async () => {
+    await using harness = await ShardedHarness.open({ seed, nodes: 3, splits: '' });
+    const { sim } = harness;
+    /** The greatest length on any node. Zero while the key's shard is being created, or the key is locked. */
+    const lengthOf = (key: string): number => {
+      const values = sim.ids.map((id) => sim.kvNode(id).service.cachedReads.tryRead(key, /* isLinearizable */ false));
+      return values.includes(null) ? 0 : Math.max(...values.map((value) => value?.length ?? 0));
+    };
+    // Each connection appends to two keys, which the split separates. The reads make the order of the writes strict.
+    const clients = sim.ids.map((id) => ({ ...connect(harness, id), first: `z${id}`, second: `a${id}` }));
+    const assertOrder = (): void => {
+      for (const { first, second } of clients) {
+        const [earlier, later] = [lengthOf(first), lengthOf(second)];
+        if (earlier > 0 && later > 0) assert.ok(later <= earlier && earlier <= later + 1, `${earlier} and ${later}`);
+      }
+    };
+    const ROUNDS = 60;
+    let split: Promise<unknown> | undefined;
+    for (let round = 0; round < ROUNDS; round++) {
+      if (round === 10) split = harness.client.cluster.split('m');
+      for (const { socket, first, second } of clients)
+        socket.send(`append ${first} x\r\nstrlen ${second}\r\nappend ${second} x\r\nstrlen ${first}\r\n`);
+      await harness.runFor(1);
+      assertOrder();
     }
-  };
-  const ROUNDS = 60;
-  let split: Promise<unknown> | undefined;
-  for (let round = 0; round < ROUNDS; round++) {
-    if (round === 10) split = harness.client.cluster.split('m');
-    for (const { socket, first, second } of clients)
-      socket.send(`append ${first} x\r\nstrlen ${second}\r\nappend ${second} x\r\nstrlen ${first}\r\n`);
-    await harness.runFor(1);
-    assertOrder();
-  }
-  const expected = Array.from({ length: ROUNDS }, (_, i) => [i + 1, i, i + 1, i + 1].map((n) => `:${n}\r\n`))
-    .flat()
-    .join('');
-  await harness.runUntil(() => {
-    assertOrder();
-    return clients.every(({ received }) => received.join('').length >= expected.length);
-  }, 'all replies');
-  for (const { received } of clients) assert.equal(received.join(''), expected);
-  await harness.runUntilDone(split as Promise<unknown>);
-});
+    const expected = Array.from({ length: ROUNDS }, (_, i) => [i + 1, i, i + 1, i + 1].map((n) => `:${n}\r\n`))
+      .flat()
+      .join('');
+    await harness.runUntil(() => {
+      assertOrder();
+      return clients.every(({ received }) => received.join('').length >= expected.length);
+    }, 'all replies');
+    for (const { received } of clients) assert.equal(received.join(''), expected);
+    await harness.runUntilDone(split as Promise<unknown>);
+  });
 
 test('the reads of several connections share a native call, and each gets only its own replies and errors', async (t) => {
   await using harness = await ShardedHarness.open({ seed: 1, nodes: 1, splits: '' });
