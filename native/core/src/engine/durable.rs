@@ -62,8 +62,9 @@ mod tests {
             options.threads = !stepped;
             let (wal, _) = Wal::open(fs, Path::new("/log"), options, Arc::new(|| ())).unwrap();
             while !wal.progress().disk_full {
+                assert!(wal.failure().is_none());
                 match stepped {
-                    true => _ = wal.step(),
+                    true => assert!(wal.step() || wal.progress().disk_full),
                     false => std::thread::yield_now(),
                 }
             }
