@@ -82,6 +82,7 @@ export class PeerEvents implements NetworkHandler {
     if (connected) {
       this.#options.laggingFollowers.recount(quiescence.activeReplicas);
       shardMap.onNodeReachable(node);
+      partitionDetector.onConnected(node, this.#options.clock.now());
       // Compare shard maps with the peer, to receive missed updates.
       descriptorBroadcast.onConnected(node);
       this.#options.wallClocks.onConnected(node);

@@ -58,6 +58,8 @@ export class PartitionDetector {
   #aboveMinimumSince = new Map<number, number>();
   /** The time at which each node was last found to have a broken link. */
   readonly #brokenAt = new Map<number, number>();
+  /** The time at which each connected peer became connected. */
+  readonly #connectedAt = new Map<number, number>();
   /** The peers that were disconnected at the last check. */
   #disconnectedPeers: readonly number[] = [];
   /** The log index of the meta group's configuration to which the counts refer. */
@@ -81,16 +83,28 @@ export class PartitionDetector {
     this.#flapDetector.onHello(node, incarnation, now);
   }
 
+  onConnected(node: number, now: number): void {
+    this.#connectedAt.set(node, now);
+  }
+
   onDisconnected(node: number, now: number): void {
+    this.#connectedAt.delete(node);
     this.#flapDetector.onDisconnected(node, now);
   }
 
-  /** Records a peer's count, or handles its `reconnect` request by closing the link, which is then dialled again. */
   onControlMessage(from: number, message: ConnectivityMessage, now: number): void {
-    const { network } = this.#options;
-    if (message.type === 'unreachableCount') {
-      if (message.confIndex === this.#confIndex) this.#unreachableCounts.set(from, { count: message.count, at: now });
-    } else if (network.connected(from)) network.disconnect(from);
+    if (message.type === 'reconnect') this.#onReconnectRequest(from, now);
+    else if (message.confIndex === this.#confIndex)
+      this.#unreachableCounts.set(from, { count: message.count, at: now });
+  }
+
+  /**
+   * Closes the link, which is then dialled again. A new link is kept, because the peer may have sent its request while
+   * only the first of the two connections was open. If the link is broken, the peer repeats the request.
+   */
+  #onReconnectRequest(from: number, now: number): void {
+    const connectedAt = this.#connectedAt.get(from);
+    if (connectedAt !== undefined && now - connectedAt >= REPORT_INTERVAL_MS) this.#options.network.disconnect(from);
   }
 
   /**

@@ -9,6 +9,9 @@ import { buffer } from 'node:stream/consumers';
 import { test } from 'node:test';
 import { KeyValueClient } from '../../../../ts/client/key-value-client.js';
 import { LocalTransport } from '../../../../ts/client/local-transport.js';
+import { encodeControlMessages } from '../../../../ts/proto/control-messages.js';
+import { META_GROUP } from '../../../../ts/proto/frame.js';
+import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../../../ts/proto/peer-frames.js';
 import { ProcessClock } from '../../../../ts/simulation/virtual-clock.js';
 import { DIGIT_KEYS, ShardedHarness } from '../../../support/simulated/sharded-harness.js';
 
@@ -264,3 +267,25 @@ test('after one node has flapped, the restart of another does not make the healt
   assert.equal(sim.leader(), leader);
   assert.equal(sim.node(leader).multiRaft?.cluster.hasBrokenLink(healthy), false);
 });
+
+for (const [linkAgeMs, isKept] of [
+  [0, true],
+  [2_000, false],
+] as const) {
+  test(`a request to reconnect ${isKept ? 'keeps' : 'closes'} a link that has been open for ${linkAgeMs} ms`, async (t) => {
+    await using harness = await ShardedHarness.open({ seed: 16, nodes: 3, splits: '' });
+    const { sim } = harness;
+    const leader = sim.leader();
+    const restarted = (leader % 3) + 1;
+    await harness.crash(restarted);
+    await harness.start(restarted);
+    await harness.runUntil(() => sim.node(restarted).multiRaft?.metaReplica.leader === leader, 'the link to open');
+    await harness.runFor(linkAgeMs);
+    const disconnect = t.mock.method(sim.hub, 'disconnect');
+    for (const frame of encodeControlMessages([{ type: 'reconnect', group: META_GROUP }])) {
+      const head = frame.subarray(PEER_PREFIX_BYTES);
+      sim.node(restarted).peerEvents?.onFrame(leader, PEER_FRAME.controlMessages, head, new Uint8Array(0));
+    }
+    assert.equal(disconnect.mock.callCount(), isKept ? 0 : 1);
+  });
+}
