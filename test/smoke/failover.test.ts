@@ -5,6 +5,7 @@ import { test } from 'node:test';
 import { Redis } from 'ioredis';
 import { Store } from '../../ts/index.js';
 import { eraft } from '../support/cli.js';
+import { eventually } from '../support/eventually.js';
 import { ProcessCluster } from '../support/process-cluster.js';
 
 /** No call should reach this limit, even on a busy machine. */
@@ -70,8 +71,11 @@ test('Client, Store, HTTP, Redis and the CLI lose no write and repeat none when 
   const [survivor = 0, third = 0] = cluster.ids.filter((id) => id !== leader);
 
   const client = (await cluster.client(cluster.endpoints, { timeoutMs: TIMEOUT_MS })).as('utf8', 'utf8');
-  const { nodes } = await client.status();
-  const redis = new Redis(`redis://${nodes.find(({ id }) => id === survivor)?.redisAddress}`);
+  const redisAddress = await eventually(async () => {
+    const { nodes } = await client.status();
+    return nodes.find(({ id }) => id === survivor)?.redisAddress ?? assert.fail(`node ${survivor} is not connected`);
+  });
+  const redis = new Redis(`redis://${redisAddress}`);
   cleanUps.push(() => redis.disconnect());
   const interfaces = {
     client: { put: (key, value) => client.put(key, value), get: (key) => client.get(key) },

@@ -12,6 +12,7 @@ import { EXIT } from '../../../ts/cli/exit.js';
 import type { ClusterStatus } from '../../../ts/client.js';
 import { CLI_PATH, type CliResult, cleanEnvironment, eraft } from '../../support/cli.js';
 import { withTempDir } from '../../support/directories.js';
+import { eventually } from '../../support/eventually.js';
 import { goldenFile } from '../../support/golden.js';
 import { assertMentions, firstLine, lastLine, maskNumbers, numbersIn } from '../../support/messages.js';
 import { Supervisor } from './supervisor.js';
@@ -131,24 +132,31 @@ describe('a local cluster', () => {
   });
 
   test('status reports all nodes and one leader, with the documented fields', async () => {
-    const status = JSON.parse((await run('status', '--json')).stdout) as ClusterStatus;
+    // On a busy machine, a status may show an election, or a slow node as unreachable.
+    const status = await eventually(async () => {
+      const current = JSON.parse((await run('status', '--json')).stdout) as ClusterStatus;
+      assert.ok(current.nodes.every(({ reachable }) => reachable));
+      assert.deepEqual(
+        current.nodes.filter(({ role }) => role === 'leader').map(({ id }) => id),
+        [current.leader],
+      );
+      return current;
+    });
     assert.match(String(status.clusterId), /^[0-9a-f]{32}$/);
     assert.deepEqual(
       status.nodes.map(({ id }) => id),
       [1, 2, 3],
     );
-    assert.deepEqual(
-      status.nodes.filter(({ role }) => role === 'leader').map(({ id }) => id),
-      [status.leader],
-    );
-    for (const { address, reachable, term, commitIndex, appliedIndex, logBytes, storeBytes } of status.nodes) {
-      assert.ok(reachable);
+    for (const { address, term, commitIndex, appliedIndex, logBytes, storeBytes } of status.nodes) {
       assert.ok(supervisor.endpoints.split(',').includes(String(address)), address);
       for (const value of [term, commitIndex, appliedIndex, logBytes, storeBytes]) assert.equal(typeof value, 'number');
     }
-    const table = (await run('status')).stdout;
+    const table = await eventually(async () => {
+      const { stdout } = await run('status');
+      assert.match(stdout, /^\d \*\s+127\.0\.0\.1:\d+ +leader /m);
+      return stdout;
+    });
     assertGolden('status heading', maskNumbers(firstLine(table).replace(String(status.clusterId), '<cluster>')));
-    assert.match(table, /^\d \*\s+127\.0\.0\.1:\d+ +leader /m);
   });
 
   test('bench reports operation counts and percentiles, and no errors, for each workload', async () => {

@@ -120,6 +120,8 @@ test('txn prints the result of each operation, or the same failed conditions as 
 test('bench counts reads of missing keys, and none after a fill', async () => {
   const flags = '--keys 20 --rate 50 --duration 1 --warmup 0 --connections 1';
   assert.ok((await json(`bench ycsb-e ${flags} --no-fill`)).misses > 0);
-  const filled = await Promise.all(['ycsb-e', 'ycsb-f'].map((workload) => json(`bench ${workload} ${flags}`)));
+  const filled = await Promise.all(
+    ['ycsb-e', 'ycsb-f'].map((workload) => json(`bench ${workload} ${flags} --prefix ${workload}/`)),
+  );
   for (const { misses, interrupted } of filled) assert.deepEqual([misses, interrupted], [0, false]);
 });

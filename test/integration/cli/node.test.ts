@@ -6,6 +6,7 @@ import { test } from 'node:test';
 import { Client, type NodeInfo } from '../../../ts/client.js';
 import { eraft } from '../../support/cli.js';
 import { withTempDir } from '../../support/directories.js';
+import { eventually } from '../../support/eventually.js';
 import { freePort } from '../../support/ports.js';
 import { ServerProcess } from '../../support/server-process.js';
 
@@ -51,9 +52,15 @@ test('a single node grows to three and a lost node is replaced, without losing a
     await node4.stop();
     const peers = [0, 1, 3].map((i) => `${i + 1}=127.0.0.1:${port(4 + i)}`).join(',');
     const restarted4 = await ServerProcess.start(join(dir, '3'), port(3), port(7), '--id', '4', '--peers', peers);
+    // The leader, which may be any node, refuses a removal until it is connected to the remaining voters.
+    await eventually(async () => {
+      const { nodes } = await client.status();
+      const connectedCounts = nodes.map((node) => node.peers?.filter(({ connected }) => connected).length);
+      assert.deepEqual(connectedCounts, [2, 2, 2]);
+    });
 
     // The node that bootstrapped the cluster can be removed too.
-    const response = await fetch(`http://${endpoints[1]}/v1/cluster/nodes?op=remove&id=1&force=true`, {
+    const response = await fetch(`http://${endpoints[1]}/v1/cluster/nodes?op=remove&id=1&force=true&timeout=60000`, {
       method: 'POST',
     });
     assert.equal(response.status, 200);

@@ -71,11 +71,12 @@ test(
         ServerProcess,
       ];
 
+      // This waits for the cluster to form, which may take longer than the timeout of `oldClient`.
+      const survivor = await Client.connect(endpoints[0] ?? '', { timeoutMs: 30_000 });
       const oldClient = await Client.connect(endpoints, { timeoutMs: 3_000 });
       const client = oldClient.as('utf8', 'utf8');
       let revision = 0;
-      for (let i = 0; i < 200; i++) ({ revision } = await client.put(`key-${i}`, `${i}`));
-      const survivor = await Client.connect(endpoints[0] ?? '');
+      for (let i = 0; i < 200; i++) ({ revision } = await client.put(`key-${i}`, `${i}`, { timeoutMs: 30_000 }));
       // Wait until node 1 has applied all 200 writes.
       await survivor.get('key-0', { consistency: 'stale', minRevision: revision });
       await survivor.close();

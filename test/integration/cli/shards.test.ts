@@ -10,6 +10,7 @@ import { formatStartKey } from '../../../ts/cli/shard-table.js';
 import type { ClusterStatus } from '../../../ts/client.js';
 import type { ShardStatus } from '../../../ts/proto/status.js';
 import { type CliResult, eraft } from '../../support/cli.js';
+import { eventually } from '../../support/eventually.js';
 import { goldenFile } from '../../support/golden.js';
 import { assertMentions, cellsOf, firstLine, lastLine, maskNumbers, numbersIn } from '../../support/messages.js';
 import { Supervisor } from './supervisor.js';
@@ -62,7 +63,8 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
   });
 
   test('status shows the shard count, and the start key and nodes of each shard', async () => {
-    const { nodes: nodeStatuses, shards = [], shardCount } = await json<ClusterStatus>('status');
+    // The command fails while a shard has no leader, and the new shards are still moving.
+    const { nodes: nodeStatuses, shards = [], shardCount } = await eventually(() => json<ClusterStatus>('status'));
     assert.deepEqual(
       shards.map(({ start }) => start),
       ['', '9', 'i', 'r'],

@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { Client } from '../../../ts/client.js';
 import { eraft } from '../../support/cli.js';
+import { eventually } from '../../support/eventually.js';
 import { goldenFile } from '../../support/golden.js';
 import { assertMentions, cellsOf, maskNumbers } from '../../support/messages.js';
 import { Supervisor } from './supervisor.js';
@@ -63,7 +64,13 @@ test('a shard that exceeds the size limit splits without failing concurrent writ
   await client.cluster.split('zürich');
   await supervisor.waitForOutput(/shards\.split.*zürich/);
   await supervisor.waitForOutput(/shards\.limits.*1048576/);
-  const { stdout } = await runCli('status');
+  // A node that responds late adds a note to each row, and a follower may not know the new shard yet.
+  const stdout = await eventually(async () => {
+    const status = await runCli('status');
+    assert.doesNotMatch(status.stdout, /UNREACHABLE/);
+    assert.match(status.stdout, /zürich/);
+    return status.stdout;
+  });
   // A shard's row starts with its id and first key, and ends with the cause of the split that created it. The automatic
   // split key is 'p', between the apples and the pears.
   assertGolden('split by size', cellsOf(stdout, /^\d+ +p +1, 2, 3 /).at(-1) ?? '');
