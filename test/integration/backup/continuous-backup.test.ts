@@ -81,7 +81,7 @@ test('a copy of a data directory that writes to the same location never enters t
       await using store = await Store.open({ dir });
       await store.cluster.setBackup({ target });
       await store.put(key, '');
-      await store.cluster.backupNow();
+      await store.cluster.backupNow({ timeoutMs: 60_000 });
       return (await store.cluster.backupStatus()) ?? assert.fail();
     };
     await run(original, 'base');

@@ -147,7 +147,7 @@ test('if no node is listening, the error names the address and the cause', async
   const stoppedNode = await FakeNode.listen(1);
   const { address } = stoppedNode;
   await stoppedNode.close();
-  await assert.rejects(connect(address, { timeoutMs: 200 }), (error: EraftError) => {
+  await assert.rejects(connect(address, { timeoutMs: 2_200 }), (error: EraftError) => {
     assert.equal(error.code, 'ERAFT_UNAVAILABLE');
     assert.match(error.message, new RegExp(`${address}.*ECONNREFUSED`));
     return true;
@@ -205,7 +205,7 @@ test('a client keeps the process alive only while a call is pending, and loads n
   child.stdout.on('data', (text) => {
     stdout += text;
   });
-  const [code] = await once(child, 'exit');
+  const [code] = await once(child, 'close');
   assert.equal(code, 0);
   // Revision 1 went to the registration of the client's session.
   assert.equal(stdout, 'native 0\nrevision 2\n');

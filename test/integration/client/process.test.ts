@@ -24,7 +24,7 @@ async function runInChild(scenario: string, prepare: (node: FakeNode) => void = 
       stdout += text;
     });
     // Exit code 0, and no signal.
-    assert.deepEqual(await once(child, 'exit'), [0, null]);
+    assert.deepEqual(await once(child, 'close'), [0, null]);
     return stdout;
   } finally {
     await node.close();

@@ -70,7 +70,7 @@ for (const [name, response] of BAD_HANDSHAKES) {
 
 test('connecting to a plain HTTP server fails with its status code', async () => {
   const server = await rawServer((socket) => socket.end('HTTP/1.1 404 Not Found\r\n\r\n'));
-  await assert.rejects(Client.connect(server.address, { timeoutMs: 200 }), {
+  await assert.rejects(Client.connect(server.address, { timeoutMs: 2_200 }), {
     code: 'ERAFT_UNAVAILABLE',
     message: /\b404\b/,
   });

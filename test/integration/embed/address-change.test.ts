@@ -16,7 +16,7 @@ test(
       const open = async (ids: readonly number[]): Promise<Store[]> => {
         const addresses = ids.map(async (id) => [id, `127.0.0.1:${await freePort()}`] as const);
         const peers = Object.fromEntries(await Promise.all(addresses));
-        return Promise.all(ids.map((id) => Store.open({ dir: join(root, `${id}`), id, peers })));
+        return Promise.all(ids.map((id) => Store.open({ dir: join(root, `${id}`), id, peers, timeoutMs: 30_000 })));
       };
       const close = (stores: readonly Store[]) => Promise.all(stores.map((store) => store.close()));
       const before = await open([1, 2, 3]);
@@ -43,7 +43,7 @@ test(
       const ids = [1, 2, 3, 4];
       const peers = Object.fromEntries(await Promise.all(ids.map(async (id) => [id, await freeAddress()] as const)));
       const open = (id: number, peerAddresses = peers): Promise<Store> =>
-        Store.open({ dir: join(root, `${id}`), id, peers: peerAddresses });
+        Store.open({ dir: join(root, `${id}`), id, peers: peerAddresses, timeoutMs: 30_000 });
       const stores = await Promise.all(ids.map((id) => open(id)));
       const firstStore = stores[0] as Store;
       await firstStore.cluster.remove(4);

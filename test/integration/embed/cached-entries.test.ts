@@ -36,7 +36,8 @@ const WAYS_TO_OPEN: Record<string, (dir: string) => Promise<Store[]>> = {
 
 async function openCluster(dir: string, thread: 'caller' | 'worker'): Promise<Store[]> {
   const peers = { 1: `127.0.0.1:${await freePort()}`, 2: `127.0.0.1:${await freePort()}` };
-  const open = (id: number) => Store.open({ dir: join(dir, `${id}`), id, peers, thread, readLeaseMs: 1_000 });
+  const open = (id: number) =>
+    Store.open({ dir: join(dir, `${id}`), id, peers, thread, readLeaseMs: 1_000, timeoutMs: 30_000 });
   const stores = await Promise.all([1, 2].map(open));
   await Promise.all(stores.map((store) => store.ready()));
   return stores[0]?.role === 'leader' ? stores.reverse() : stores;

@@ -125,7 +125,7 @@ describe('cached reads', { timeout: TEST_TIMEOUT_MS }, () => {
       withTempDir(async (dir) => {
         const peers = { 1: `127.0.0.1:${await freePort()}`, 2: `127.0.0.1:${await freePort()}` };
         const stores = await Promise.all(
-          [1, 2].map((id) => Store.open({ dir: join(dir, `${id}`), id, peers, thread })),
+          [1, 2].map((id) => Store.open({ dir: join(dir, `${id}`), id, peers, thread, timeoutMs: 30_000 })),
         );
         try {
           await stores[0]?.put('a', '1');

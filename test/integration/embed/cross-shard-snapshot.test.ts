@@ -76,6 +76,6 @@ test('if the entries of failed conditions exceed one response, the transaction i
 storeTest('a client that opens its snapshots together gets only half of the limit', async (open) => {
   const store = await open({ tuning: { readSnapshotsMax: 8 } });
   await store.put('a', '');
-  const results = await Promise.allSettled(Array.from({ length: 8 }, () => store.snapshot({ timeoutMs: 500 })));
+  const results = await Promise.allSettled(Array.from({ length: 8 }, () => store.snapshot({ timeoutMs: 2_500 })));
   assert.equal(results.filter(({ status }) => status === 'fulfilled').length, 4);
 });

@@ -6,6 +6,7 @@ import { test } from 'node:test';
 import { setTimeout } from 'node:timers/promises';
 import { EraftError, Store } from '../../../ts/index.js';
 import { TEST_TIMEOUT_MS, withTempDir } from '../../support/directories.js';
+import { eventually } from '../../support/eventually.js';
 import { goldenFile } from '../../support/golden.js';
 import { goldenErrors } from '../../support/messages.js';
 import { freePort } from '../../support/ports.js';
@@ -74,10 +75,14 @@ test('a store with one key uses less than 5 MiB of disk', () =>
   withTempDir(async (dir) => {
     await using store = await Store.open({ dir });
     await store.put('a', '1');
-    let bytes = 0;
-    for (const entry of await readdir(dir, { recursive: true, withFileTypes: true })) {
-      if (entry.isFile()) bytes += (await stat(join(entry.parentPath, entry.name))).size;
-    }
+    // A background thread may rename a spare WAL segment between `readdir` and `stat`.
+    const bytes = await eventually(async () => {
+      let total = 0;
+      for (const entry of await readdir(dir, { recursive: true, withFileTypes: true })) {
+        if (entry.isFile()) total += (await stat(join(entry.parentPath, entry.name))).size;
+      }
+      return total;
+    });
     assert.ok(bytes < 5 * 2 ** 20, `${bytes} bytes`);
   }));
 

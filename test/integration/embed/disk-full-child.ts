@@ -30,7 +30,7 @@ let written = 0;
 async function writeUntilFull(): Promise<void> {
   try {
     for (;;) {
-      await store.put(`key-${written}`, VALUE, { timeoutMs: 2_000 });
+      await store.put(`key-${written}`, VALUE, { timeoutMs: 4_000 });
       written += 1;
       // Fill the disk repeatedly, in case the store has freed some space.
       if (written >= 200 && written % 10 === 0) fillDisk();

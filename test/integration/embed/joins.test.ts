@@ -17,6 +17,7 @@ test('a single store grows to three voters, and a lost node can be replaced', { 
     const stores = [await Store.open({ dir: dir('a'), peerListen: address1 })];
     try {
       const [firstStore] = stores as [Store];
+      await firstStore.ready(); // A new node with a peer address waits 4 s before it forms a cluster.
       await firstStore.put('k', 'v');
       stores.push(await Store.open({ dir: dir('b'), peerListen: address2, join: address1 }));
       // `join` lists both existing nodes, separated by a comma, because either may be the leader.

@@ -38,6 +38,7 @@ test('a node with a loopback address cannot join if a member is on another machi
       peerListen: await freeLoopbackAddress(),
     });
     const { address } = await first.serve({ listen: await freeLoopbackAddress() });
+    await first.ready(); // A new node with a peer address waits 4 s before it forms a cluster.
     // Register a member on another machine. No such node runs. `directoryId` identifies its data directory.
     await first.cluster.join({ ...VERSION_FIELDS, directoryId: '1'.repeat(16), address: REMOTE_ADDRESS });
     const joinRequest = { ...VERSION_FIELDS, directoryId: '2'.repeat(16), address: await freeLoopbackAddress() };
@@ -69,6 +70,7 @@ test(
     withTempDir(async (root) => {
       const listen = await freeLoopbackAddress();
       await using first = await Store.open({ ...SMALL_STORE_OPTIONS, dir: join(root, 'a'), peerListen: listen });
+      await first.ready();
       const joinRequest = { ...VERSION_FIELDS, directoryId: '2'.repeat(16), address: await freeLoopbackAddress() };
       // The last argument makes every address count as remote.
       const joinRemotely = () => joinCluster(listen, joinRequest, undefined, undefined, async () => true);

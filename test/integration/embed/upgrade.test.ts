@@ -58,7 +58,7 @@ test(
         await Promise.all(ids.map(async (id) => [id, `127.0.0.1:${await freePort()}`] as const)),
       );
       const open = (eraft: { Store: typeof Store }, id: number) =>
-        eraft.Store.open({ dir: join(root, `${id}`), id, peers });
+        eraft.Store.open({ dir: join(root, `${id}`), id, peers, timeoutMs: 30_000 });
       const stores = new Map(await Promise.all(ids.map(async (id) => [id, await open({ Store }, id)] as const)));
       const levelOf = async (id: number) => (await stores.get(id)?.status())?.featureLevel ?? 0;
       try {

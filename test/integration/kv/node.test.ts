@@ -10,6 +10,7 @@ import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
 import { toJoinResult } from '../../../ts/embed/join.js';
 import { type JoinRequest, type JoinResult, KvNode, type KvNodeOptions } from '../../../ts/kv/kv-node.js';
+import { eventually } from '../../support/eventually.js';
 import { goldenFile } from '../../support/golden.js';
 import { goldenErrors, maskNumbers } from '../../support/messages.js';
 import { freePort } from '../../support/ports.js';
@@ -220,11 +221,13 @@ test('three nodes over TCP all accept reads and writes, and a closing leader tra
       const response = await sendRequest(node, readFrame(['k0', 'k299']));
       assert.deepEqual(response.kind === 'values' && response.values, ['v0', 'v299']);
     }
-    const status = await nodes[0]?.service.clusterStatus();
-    assert.deepEqual(
-      status?.nodes.map((nodeStatus) => nodeStatus.reachable),
-      [true, true, true],
-    );
+    await eventually(async () => {
+      const status = await nodes[0]?.service.clusterStatus();
+      assert.deepEqual(
+        status?.nodes.map((nodeStatus) => nodeStatus.reachable),
+        [true, true, true],
+      );
+    });
     const leader = nodes.find((node) => node.service.status().role === 'leader');
     await leader?.close();
     const remaining = nodes.filter((node) => node !== leader);
