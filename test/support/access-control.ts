@@ -96,7 +96,8 @@ export function authNodeTest(
     const node: AuthNode = {
       ...{ store, port, redisPort, address, peerAddress, logLines },
       async client(token) {
-        const client = await Client.connect(address, { token, timeoutMs: 30_000 });
+        // A request that is resent after a pause of the node would be charged and audited twice.
+        const client = await Client.connect(address, { token, timeoutMs: 30_000, silenceMs: 30_000 });
         cleanups.push(() => client.close({ timeoutMs: 1 }));
         return client;
       },

@@ -73,7 +73,11 @@ storeTest(
     assert.equal((await stores[0].users.list()).length, 10, 'concurrent user changes must not overwrite each other');
     const temporary = await stores[0].users.issue('app');
     for (const address of endpoints) while ((await whoamiStatus(address, temporary.token)) !== 200);
-    await stores[1].users.revoke('app', temporary.id);
+    // A busy machine may miss the time limit for confirmations.
+    await stores[1].users.revoke('app', temporary.id).catch((error) => {
+      if (error.code !== 'ERAFT_UNCONFIRMED') throw error;
+      return stores[1].users.confirm();
+    });
     for (const address of endpoints) while ((await whoamiStatus(address, temporary.token)) !== 401);
 
     // Wait until the first node has applied everything, then restart it alone, without a quorum.
@@ -194,6 +198,8 @@ test('users of a healthy shard are served without the meta group, and a crash do
   // A busy machine may miss the time limit for confirmations.
   await root.users.revoke('app', revoked.id).catch(() => root.users.confirm());
   await cluster.kill(3);
+  // Waits for a leader. An update that the client resends during an election may count as a revocation.
+  await root.users.list();
   await root.users.update('app', { write: ['z', 'y'] }); // takes nothing away, so it needs no confirmation
   await assert.rejects(root.users.update('app', { write: ['z'] }), { code: 'ERAFT_UNCONFIRMED', message: /\b3\b/ });
   await assert.rejects(root.users.confirm(), { code: 'ERAFT_UNCONFIRMED' });

@@ -121,6 +121,8 @@ for (const backend of HTTP_BACKENDS) {
         for (const [allowed, call] of calls)
           await (allowed.includes(name) ? call() : assert.rejects(call(), FORBIDDEN, `${name} ${call}`));
       }
+      // A listener thread's log line may arrive after its reply.
+      await eventually(() => assert.ok(node.logLines.some(({ action }) => action === 'users.update')));
       const auditLines = node.logLines.filter(({ message }) => message === 'audit');
       assert.deepEqual(
         auditLines.map(({ protocol, action }) => `${protocol} ${action}`),
@@ -303,6 +305,8 @@ authNodeTest(
   async (node) => {
     const client = await node.client(ROOT_TOKEN);
     await assert.rejects(client.users.add('not a name', {}), { code: 'ERAFT_BAD_REQUEST' });
+    // A listener thread's log line may arrive after its reply.
+    await eventually(() => assert.ok(node.logLines.some(({ message }) => message === 'audit')));
     assert.deepEqual(
       node.logLines
         .filter(({ message }) => message === 'audit')

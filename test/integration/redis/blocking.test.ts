@@ -5,6 +5,7 @@ import { connect } from 'node:net';
 import { buffer } from 'node:stream/consumers';
 import { test } from 'node:test';
 import { Redis } from 'ioredis';
+import { eventually } from '../../support/eventually.js';
 import { ProcessCluster } from '../../support/process-cluster.js';
 import { HOST, type RedisFixture, redisTest } from '../../support/redis.js';
 
@@ -172,7 +173,12 @@ test('a client that is blocked on a follower is woken through another node after
   });
   await cluster.waitForMembership();
   const [leader, kv] = [await cluster.leader(), await cluster.client(cluster.endpoints, { timeoutMs: 60_000 })];
-  const followers = (await kv.status()).nodes.filter(({ id }) => id !== leader);
+  // The status has no Redis address for a node that takes more than a second to answer.
+  const followers = await eventually(async () => {
+    const nodes = (await kv.status()).nodes.filter(({ id, redisAddress }) => id !== leader && redisAddress);
+    assert.equal(nodes.length, 2);
+    return nodes;
+  });
   const newClient = (follower = 0): Redis => {
     const client = new Redis(`redis://${followers[follower]?.redisAddress}`);
     clients.push(client);

@@ -8,6 +8,7 @@ import { test } from 'node:test';
 import { LIMITS, MiB } from '../../../ts/base/limits.js';
 import { LruCache } from '../../../ts/redis/listener/lru-cache.js';
 import { PUBLIC_REDIS_COMMANDS } from '../../../ts/redis/proto/commands.js';
+import { eventually } from '../../support/eventually.js';
 import { goldenFile } from '../../support/golden.js';
 import { goldenReplies } from '../../support/messages.js';
 import { collectMessages, redisTest, sendInlineCommands } from '../../support/redis.js';
@@ -60,7 +61,7 @@ redisTest('commands return the same replies as Redis', async ({ port, store, red
   assert.equal(await redis.incr('n'), 6);
   assert.ok((await redis.pttl('n')) > 0);
   // The number of error replies that the commands above have caused.
-  assert.match(await metrics(), /^eraft_redis_errors_total\S* 11$/m);
+  await eventually(async () => assert.match(await metrics(), /^eraft_redis_errors_total\S* 11$/m));
 });
 
 /** Returns a command's name, followed by dummy arguments up to `count` words. */

@@ -72,7 +72,8 @@ const ATTACKS: Record<string, Attack> = {
   INFO: { is: 'charged', prepare: addConnections, run: (eve) => inMulti(eve, 40, 'info', 'clients') },
   'CONFIG GET': { is: 'refused', run: (eve) => eve.call('config', 'get', ...slowPatterns(200)) },
   HELLO: { is: 'refused', run: (eve) => eve.call('hello', 2, ...list(100, () => ['setname', 'eve']).flat()) },
-  'starting watches': { is: 'charged', run: (eve) => eve.blpop(names(20, 'eve:new:'), 1) },
+  // No watch starts if the timeout passes during the first attempt.
+  'starting watches': { is: 'charged', run: (eve) => eve.blpop(names(20, 'eve:new:'), 3) },
   'many watches': {
     is: 'refused',
     // Each further thread can exceed the limit by one command.

@@ -196,7 +196,7 @@ test('a script has the same effect on every replica, regardless of the scripts t
   // `$-1` is the nil reply of a script that returns nothing.
   const run = async (): Promise<void> =>
     assert.equal(await sendInlineCommands(port, `eval ${JSON.stringify(NONDETERMINISM_PROBE)} 0`), '$-1');
-  const client = await cluster.client();
+  const client = await cluster.client(cluster.endpoints, { timeoutMs: 30_000 });
   await run();
   // `compact` discards the log so far. A follower that restarts afterwards does not replay the first run, so its
   // interpreter, unlike the others, has never run the script.
@@ -205,8 +205,9 @@ test('a script has the same effect on every replica, regardless of the scripts t
   await cluster.start((leader % 3) + 1);
   await run();
   const entry = await client.as('utf8', 'utf8').getEntry('seen');
+  const query = `consistency=stale&minRevision=${entry?.revision}&timeout=30000`;
   for (const endpoint of cluster.endpoints) {
-    const response = await fetch(`http://${endpoint}/v1/kv/seen?consistency=stale&minRevision=${entry?.revision}`);
+    const response = await fetch(`http://${endpoint}/v1/kv/seen?${query}`);
     assert.equal(await response.text(), entry?.value);
   }
 });

@@ -6,6 +6,7 @@ import { Client } from '../../../ts/client.js';
 import { Server } from '../../../ts/server/server.js';
 import { TEST_TIMEOUT_MS, withTempDir } from '../../support/directories.js';
 import { HTTP_BACKENDS, http } from '../../support/http.js';
+import { freePort } from '../../support/ports.js';
 import { startServedNode, stopServedNode, withServedNode } from '../../support/served-node.js';
 
 for (const backend of HTTP_BACKENDS) {
@@ -40,7 +41,7 @@ for (const backend of HTTP_BACKENDS) {
 
     test('after a server restart, the client reconnects and applies each pending write once', () =>
       withTempDir(async (dir) => {
-        let served = await startServedNode(backend, dir);
+        let served = await startServedNode(backend, dir, /* limits */ {}, await freePort());
         const { port, address } = served.server;
         try {
           await using client = await Client.connect(address, { timeoutMs: 30_000 });

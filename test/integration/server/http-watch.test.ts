@@ -8,6 +8,7 @@ import { EventSource } from 'eventsource';
 import { Client } from '../../../ts/client/client.js';
 import { TEST_TIMEOUT_MS, withTempDir } from '../../support/directories.js';
 import { HTTP_BACKENDS, http, httpJson } from '../../support/http.js';
+import { freePort } from '../../support/ports.js';
 import { startServedNode, stopServedNode, withServedNode } from '../../support/served-node.js';
 
 /**
@@ -53,7 +54,7 @@ for (const backend of HTTP_BACKENDS) {
 
     test('a watch does not delay shutdown, and resumes from Last-Event-ID after a restart', () =>
       withTempDir(async (dir) => {
-        let served = await startServedNode(backend, dir, LONG_DRAIN);
+        let served = await startServedNode(backend, dir, LONG_DRAIN, await freePort());
         try {
           const { port, address } = served.server;
           await http(port, '/v1/kv/a1', { method: 'PUT', body: 'x' });

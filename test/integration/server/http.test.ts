@@ -320,7 +320,7 @@ for (const backend of HTTP_BACKENDS) {
           backend,
           async ({ server: { port } }) => {
             const put = (_: unknown, i: number) =>
-              http(port, `/v1/kv/${i}`, { method: 'PUT', body: Buffer.alloc(valueBytes) });
+              http(port, `/v1/kv/${i}?timeout=60000`, { method: 'PUT', body: Buffer.alloc(valueBytes) });
             const responses = await Promise.all(Array.from({ length: clients }, put));
             assert.deepEqual(new Set(responses.map(({ status }) => status)), new Set([200]));
           },

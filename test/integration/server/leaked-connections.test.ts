@@ -25,7 +25,7 @@ for (const backend of HTTP_BACKENDS)
     withServedNode(
       backend,
       async ({ server }) => {
-        await using client = await Client.connect(server.address);
+        await using client = await Client.connect(server.address, { silenceMs: 60_000 });
         client.on('state', (state) => assert.equal(state, 'closed'));
         const user = await connectRaw(server.port);
         assert.equal(await statusOf(user, '/v1/kv/key'), 404);

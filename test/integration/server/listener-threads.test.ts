@@ -166,7 +166,8 @@ threadsTest('CLIENT, INFO and the metrics cover the connections of all threads',
     listed,
     ids.map((id) => `id=${id}`),
   );
-  assert.equal(await metric('eraft_redis_connections'), CONNECTIONS);
+  // A thread that reports late is counted with its previous numbers.
+  await eventually(async () => assert.equal(await metric('eraft_redis_connections'), CONNECTIONS));
   const pops = others.map((redis) => redis.blpop('list', 0));
   await eventually(async () =>
     assert.match(await admin.info('clients'), RegExp(`clients:${CONNECTIONS}\r\nblocked_clients:${others.length}\r`)),
