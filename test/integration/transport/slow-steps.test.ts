@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import dns from 'node:dns';
 import { connect } from 'node:net';
 import { type TestContext, test } from 'node:test';
+import { setTimeout as delay } from 'node:timers/promises';
 import { httpGet } from '../../../ts/cli/http-get.js';
 import { Client } from '../../../ts/client.js';
 import { parseHostPort } from '../../../ts/transport/address.js';
@@ -11,30 +12,28 @@ import { closeAll, createTestNode, startFakePeer } from './harness.js';
 
 /** A first attempt has about 300 ms in these tests. */
 const DELAY_MS = 1_000;
+const TICK_MS = 50;
+
+/** Waits for `DELAY_MS` in ticks, as a peer's timeout does, so that a pause of the process prolongs both. */
+async function delayInTicks(): Promise<void> {
+  for (let ms = 0; ms < DELAY_MS; ms += TICK_MS) await delay(TICK_MS);
+}
 
 /** Each returns an address that leads to `port`. The key is the name of the step in error messages. */
 const SLOW_STEPS: Record<string, (t: TestContext, port: number) => Promise<string>> = {
   async 'DNS lookup'(t, port) {
     const { lookup } = dns;
     t.mock.method(dns, 'lookup', (_: string, options: dns.LookupAllOptions, callback: () => void) =>
-      setTimeout(() => lookup('127.0.0.1', options, callback), DELAY_MS),
+      delayInTicks().then(() => lookup('127.0.0.1', options, callback)),
     );
     return `node-${port}.test:${port}`;
   },
   async handshake(t, port) {
-    const { server, address } = await startFakePeer((socket) =>
-      setTimeout(
-        () =>
-          socket
-            .pipe(
-              connect(port, '127.0.0.1')
-                .unref()
-                .on('error', () => undefined),
-            )
-            .pipe(socket),
-        DELAY_MS,
-      ),
-    );
+    const { server, address } = await startFakePeer(async (socket) => {
+      await delayInTicks();
+      const upstream = connect(port, '127.0.0.1').on('error', () => undefined);
+      socket.pipe(upstream.unref()).pipe(socket);
+    });
     t.after(() => void server.close());
     return address;
   },

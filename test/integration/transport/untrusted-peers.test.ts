@@ -147,6 +147,8 @@ test('a restarted peer reconnects immediately, and a disconnect is reported firs
 
 test('a node that is dialled by a peer dials back immediately, despite its backoff', async () => {
   const a = createTestNode(1);
+  // Leaves out node 3, whose retries would be counted too.
+  a.network.setPeers(new Map([[2, ['127.0.0.1:1']]]));
   await a.network.start(a.handler);
   // No peer is listening, so the backoff grows to seconds.
   const longRetries = (): number => a.logger.retryDelaysMs.filter((ms) => ms > 1_000).length;
@@ -202,9 +204,10 @@ test('an unresolvable listen address or peer address is reported without failing
   await a.network.start(a.handler);
   const listening = await a.handler.waitFor((event) => event.kind === 'listening');
   assert.match(String(listening.value), /nowhere\.invalid:2470/);
+  // A slow lookup is first reported as a timeout.
+  const lookupFailure = /unknown\.invalid(?!.*timed out)/;
   const peerErrorEvent = await a.handler.waitFor(
-    (event) =>
-      event.kind === 'peerError' && event.id === 2 && /unknown\.invalid/.test((event.value as PeerError).reason),
+    (event) => event.kind === 'peerError' && event.id === 2 && lookupFailure.test((event.value as PeerError).reason),
   );
   assert.match((peerErrorEvent.value as PeerError).reason, /unknown\.invalid:2470.*\b(ENOTFOUND|EAI_\w+)\b/);
   await closeAll(a);
