@@ -344,8 +344,8 @@ async function fetchOwnStatus(node: NodeProcess): Promise<FullNodeStatus | undef
   const url = `http://127.0.0.1:${node.clientPort}/v1/status`;
   const response = await fetch(url, { signal: AbortSignal.timeout(2_000) }).catch(() => undefined);
   if (!response?.ok) return undefined;
-  const { nodes } = (await response.json()) as { nodes: FullNodeStatus[] };
-  return nodes.find((candidate) => candidate.id === node.id);
+  const status = (await response.json().catch(() => undefined)) as { nodes: FullNodeStatus[] } | undefined;
+  return status?.nodes.find((candidate) => candidate.id === node.id);
 }
 
 /** Returns the term and the leader as this node sees them. Both are 0 if unknown. */

@@ -7,7 +7,7 @@ import { transfer } from '../../support/bank.js';
 const CALLERS = 32;
 const TRANSFERS_BEFORE_CRASH = 100;
 
-const kv = (await Client.connect(process.argv.slice(2))).as('utf8', 'utf8');
+const kv = (await Client.connect(process.argv.slice(2), { timeoutMs: 60_000 })).as('utf8', 'utf8');
 const prng = new Prng(1, 'teller');
 let completed = 0;
 await Promise.all(

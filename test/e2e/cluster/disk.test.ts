@@ -5,7 +5,7 @@ import assert from 'node:assert/strict';
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { EraftError } from '../../../ts/client.js';
+import { type Client, EraftError } from '../../../ts/client.js';
 import { eventually } from '../../support/eventually.js';
 import { ProcessCluster } from '../../support/process-cluster.js';
 
@@ -22,6 +22,17 @@ async function withCluster(
   } finally {
     await cluster.stop();
   }
+}
+
+/** Waits until every node has applied the entries that were committed before the call. */
+async function waitForCatchUp(client: Client): Promise<void> {
+  let targetIndex = Number.POSITIVE_INFINITY;
+  await eventually(async () => {
+    const { nodes } = await client.status();
+    assert.ok(nodes.every(({ reachable }) => reachable));
+    targetIndex = Math.min(targetIndex, Math.max(...nodes.map(({ commitIndex = 0 }) => commitIndex)));
+    assert.ok(nodes.every(({ appliedIndex = 0 }) => appliedIndex >= targetIndex));
+  });
 }
 
 /**
@@ -76,6 +87,7 @@ test('a node whose data directory was wiped does not count towards a quorum unde
     const [wiped, other] = cluster.ids.filter((id) => id !== leader) as [number, number];
     // Wait until the nodes have recorded each other's data directory ids, by which they detect a wipe.
     await cluster.waitForMembership();
+    await waitForCatchUp(client);
     await cluster.kill(wiped);
     rmSync(cluster.dataDir(wiped), { recursive: true });
     await cluster.start(wiped);
@@ -92,7 +104,11 @@ test('a node with a corrupt acknowledged entry reports the corruption, repairs i
   await withCluster({}, async (cluster) => {
     const leader = await cluster.leader();
     const client = await cluster.client();
-    for (let i = 0; i < 50; i++) await client.put(`k${i}`, 'v'.repeat(100));
+    for (let i = 0; i < 50; i++) {
+      await client.put(`k${i}`, 'v'.repeat(100));
+      // Every node needs k25 and a later WAL write, because damage to the last write looks like a torn write.
+      if (i === 25 || i === 49) await waitForCatchUp(client);
+    }
     const [damaged = 1, third = 1] = cluster.ids.filter((id) => id !== leader);
     await cluster.kill(damaged);
     // Flip one bit of key k25 in the WAL segment file that contains it.
@@ -134,6 +150,8 @@ test('a node that was down until the log was compacted catches up from a snapsho
     const leader = await cluster.leader();
     const client = await cluster.client();
     const lagging = cluster.ids.find((id) => id !== leader) ?? 1;
+    // A new node counts towards a quorum only after both of its peers have confirmed it.
+    await waitForCatchUp(client);
     await cluster.kill(lagging);
     const value = new Uint8Array(512 * 1024);
     for (;;) {

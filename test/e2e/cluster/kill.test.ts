@@ -5,6 +5,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { eraft } from '../../support/cli.js';
+import { eventually } from '../../support/eventually.js';
 import { goldenFile } from '../../support/golden.js';
 import { ProcessCluster } from '../../support/process-cluster.js';
 import { AppendWorkload } from './append-workload.js';
@@ -134,9 +135,11 @@ test('when a firewall blocks one direction between the leader and a follower, le
     await cluster.waitForLog(leader, '"event":"yielding-leadership"');
     assert.equal(await cluster.leader(/* excludedId */ leader), third);
     await load.waitForWrites(100);
-    const { stdout } = await eraft(['status', '--endpoints', cluster.endpoints[leader - 1] ?? '']);
     // The status output warns of the blocked link, in the line that recommends `eraft doctor`.
-    const warning = /^.*eraft doctor.*$/m.exec(stdout)?.[0] ?? stdout;
+    const warning = await eventually(async () => {
+      const { stdout } = await eraft(['status', '--endpoints', cluster.endpoints[leader - 1] ?? '']);
+      return /^.*eraft doctor.*$/m.exec(stdout)?.[0] ?? assert.fail(stdout);
+    });
     assertGolden('one-way link', warning.replaceAll(`${follower}`, '<follower>').replaceAll(`${leader}`, '<leader>'));
   });
 });

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Client, ShardInfo } from '../../../ts/client.js';
+import { eventually } from '../../support/eventually.js';
 import type { AppendWorkload } from './append-workload.js';
 import { withClusterUnderLoad } from './elastic-cluster.js';
 
@@ -41,9 +42,12 @@ test('with five nodes and eight shards, no write fails while one node joins, one
     const { number, shards } = await client.cluster.shards();
     assert.ok(number > layoutVersionBefore);
     assert.equal(shards.length, 1 + SPLIT_KEYS.length);
-    assert.ok(shards.some(({ nodes }) => nodes.includes(6)));
+    // If node 6 connects late, it gets its shards only after the removal.
+    await eventually(async () => {
+      assert.ok((await client.cluster.shards()).shards.some(({ nodes }) => nodes.includes(6)));
+    });
 
-    const killed = shards[0]?.leader ?? 0;
+    const killed = await eventually(async () => (await client.cluster.shards()).shards[0]?.leader ?? assert.fail());
     await cluster.stop(killed, 'SIGKILL');
     await load.waitForWrites(200);
     await cluster.start(killed);

@@ -74,10 +74,12 @@ test(
             .split('\n')
             .slice(2 + cluster.ids.length)
             .filter((line) => !/^(consistency|web server):/.test(line));
-        const [pendingUpgradeWarning = ''] = await statusWarnings();
-        assertMentions(pendingUpgradeWarning, VERSION);
-        // The warning names the next feature level, and the node that still runs the old version.
-        assert.deepEqual(numbersIn(pendingUpgradeWarning).slice(0, 2), [oldLevel + 1, leader]);
+        await eventually(async () => {
+          const [pendingUpgradeWarning = ''] = await statusWarnings();
+          assertMentions(pendingUpgradeWarning, VERSION);
+          // The warning names the next feature level, and the node that still runs the old version.
+          assert.deepEqual(numbersIn(pendingUpgradeWarning).slice(0, 2), [oldLevel + 1, leader]);
+        });
 
         await runCli('node', 'lead', String(firstFollower));
         await cluster.restartWithVersion(leader, nextExecutable);

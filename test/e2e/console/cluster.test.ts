@@ -22,7 +22,7 @@ import {
 import { eraft } from '../../support/cli.js';
 import { eventually } from '../../support/eventually.js';
 import { goldenFile } from '../../support/golden.js';
-import { assertMentions } from '../../support/messages.js';
+import { assertMentions, mentions } from '../../support/messages.js';
 import { ProcessCluster } from '../../support/process-cluster.js';
 import { textOf } from './text.js';
 
@@ -43,12 +43,12 @@ describe('the web console of a cluster', { timeout: 240_000 }, () => {
   /** Opens a URL in a browser page, and runs a callback with that page. */
   const visit = createPageVisitor();
 
-  /** Waits until the status of node 1 produces a finding with `code`, and returns that finding. */
-  const waitForFinding = (code: string): Promise<Finding> =>
+  /** Waits until the status of node 1 produces a finding with `code` that mentions `values`, and returns it. */
+  const waitForFinding = (code: string, ...values: number[]): Promise<Finding> =>
     eventually(async () => {
       const { findings } = diagnose(parseClusterStatus(await (await fetch(`${url}v1/status`)).text()));
       return (
-        findings.find((candidate) => candidate.code === code) ??
+        findings.find((candidate) => candidate.code === code && mentions(candidate.summary, ...values)) ??
         assert.fail(`no ${code} in ${JSON.stringify(findings)}`)
       );
     });
@@ -61,6 +61,8 @@ describe('the web console of a cluster', { timeout: 240_000 }, () => {
       points = (await (await fetch(`${url}v1/trend`)).json()) as TrendPoint[];
     }
     await visit(url, async (page) => {
+      // A pause of node 2 may have caused an election since the cluster started.
+      await client.cluster.lead(2);
       await waitForText(page, /Leader\s*Node 2\s*Nodes up\s*3 of 3/);
       // A chart's accessible name gives the peak of each line, as in "writes/s up to 12".
       const nonZeroPeak = 'up to (0\\.0*)?[1-9]';
@@ -105,6 +107,8 @@ describe('the web console of a cluster', { timeout: 240_000 }, () => {
 
   test('changes the cluster only after confirmation, and can be operated by keyboard', () =>
     visit(url, async (page) => {
+      // Leadership can be transferred to node 3 only while it is a follower.
+      await client.cluster.lead(2);
       const posted: string[] = [];
       page.on('request', (request) => request.method() === 'POST' && posted.push(request.url()));
       await button(page, 'Remove node 3').click();
@@ -112,6 +116,7 @@ describe('the web console of a cluster', { timeout: 240_000 }, () => {
       await page.keyboard.press('Escape');
       // Once the dialog has closed, Tab and Enter press the button after "Remove node 3".
       await page.locator('dialog').waitFor({ state: 'detached' });
+      await button(page, 'Transfer leadership to node 3').waitFor();
       for (const key of ['Tab', 'Enter']) await page.keyboard.press(key);
       await page.getByRole('dialog', { name: 'Transfer leadership to node 3' }).waitFor();
       // Nothing is sent until the next Tab and Enter confirm the transfer.
@@ -136,8 +141,7 @@ describe('the web console of a cluster', { timeout: 240_000 }, () => {
       url,
       async (page) => {
         await cluster.kill(3);
-        const unreachable = await waitForFinding('node-unreachable');
-        assertMentions(unreachable.summary, 3);
+        const unreachable = await waitForFinding('node-unreachable', 3);
         await waitForText(page, unreachable.summary);
         await cluster.kill(2);
         const noQuorum = await waitForFinding('no-quorum');

@@ -257,6 +257,8 @@ describe('the web console of a store', { timeout: 240_000 }, () => {
             assert.ok(saved !== undefined && saved.revision > revision, displayed);
             assert.deepEqual(Buffer.from(saved.value), Buffer.from(value));
           }
+          // After a save, the list is dimmed while it reloads, which lowers its contrast.
+          await page.locator('.card[aria-busy=true]').waitFor({ state: 'detached' });
           await assertAccessible(page);
           await button(page, 'large').click();
           assertGolden('value too large', await textOf(page.getByRole('dialog').locator('.notice')));
