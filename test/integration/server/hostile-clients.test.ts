@@ -484,8 +484,13 @@ async function runHostileClient(client: HostileClient, dial: Dial, signal: Abort
 
 /** The node closes each connection that it has accepted in vain. Those that it never accepts are reset instead. */
 async function runConnectionBurst(dial: Dial, t: TestContext): Promise<void> {
-  const held = await dialMany(dial, FEW_SOCKETS.socketsMax);
-  for (const socket of held) await exchange(socket, request('GET /health', AUTHORIZATION), /ok\n$/);
+  const held: Socket[] = [];
+  // Each one authenticates at once, because a listener thread keeps only its share of unauthenticated sockets.
+  while (held.length < FEW_SOCKETS.socketsMax) {
+    const socket = await dial('http');
+    assert.match(await exchange(socket, request('GET /health', AUTHORIZATION), /ok\n$/), /^HTTP\/1.1 200/);
+    held.push(socket);
+  }
   const { remotePort: port = 0 } = held[0] as Socket;
   const wereReset = await Promise.all(
     Array.from({ length: 3 * STEPS_PER_TURN }, () => {
