@@ -215,11 +215,14 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
     for (const name of ['seats.js', 'seats.node.mjs', 'seats.spec.mjs', 'seats.test.js'])
       sandbox.writeFile(name, takeSnippet(`// ${name}`));
     await machine1.run(takeSnippet('node --test'), /pass 1/);
+    // Vitest would compile eraft within the test's time limit, because it is linked here instead of installed.
+    const external = `server: { deps: { external: [/build.dist/] } }`;
+    sandbox.writeFile('vitest.config.mjs', `export default { test: { ${external} } };`);
     const vitest = `NO_COLOR=1 ${takeSnippet('npx vitest')}`;
     await machine1.run(vitest, /Tests +1 passed/);
     // Again, with fake timers that are installed before eraft is loaded.
     sandbox.writeFile('fake.mjs', `(await import('vitest')).vi.useFakeTimers();`);
-    sandbox.writeFile('vitest.config.mjs', `export default { test: { setupFiles: 'fake.mjs' } };`);
+    sandbox.writeFile('vitest.config.mjs', `export default { test: { ${external}, setupFiles: 'fake.mjs' } };`);
     await machine1.run(vitest, /Tests +1 passed/);
     await machine1.run(takeSnippet('npx jest'), /Tests: +1 passed/);
     await machine1.run(sandbox.programCommand(takeSnippet('Client.connect')), /^false\n$/);
