@@ -6,7 +6,7 @@
 // cluster's initial configuration, and the cluster id is chosen at random after the first election.
 import { EventEmitter, once } from 'node:events';
 import { connect, createServer, type Server, type Socket } from 'node:net';
-import { systemClock } from '../../../ts/base/clock.js';
+import { type Clock, systemClock } from '../../../ts/base/clock.js';
 import type { Logger } from '../../../ts/base/logger.js';
 import { stampPeerFrameSequence } from '../../../ts/proto/peer-frames.js';
 import type { PeerHello } from '../../../ts/proto/peer-hello.js';
@@ -171,6 +171,7 @@ export interface TestNode {
   readonly network: TcpNetwork;
   readonly handler: RecordingHandler;
   readonly logger: RecordingLogger;
+  readonly clock: Clock;
 }
 
 /** Creates a network for node `id`, without starting it. By default it listens on an ephemeral port. */
@@ -185,7 +186,7 @@ export function createTestNode(
   const unreachablePeers = new Map([1, 2, 3].map((peer) => [peer, '127.0.0.1:1'] as const));
   const clock = systemClock({ keepAlive: true });
   const options = { id, listen, peers: unreachablePeers, clock, random: () => 0.5, logger, queueBytesMax };
-  return { network: new TcpNetwork({ ...options, keepAlive: true, watchdogIntervalMs: 50 }), handler, logger };
+  return { network: new TcpNetwork({ ...options, keepAlive: true, watchdogIntervalMs: 50 }), handler, logger, clock };
 }
 
 /** Starts all nodes, and gives each one the addresses of the others. */

@@ -145,8 +145,11 @@ test('a restarted peer reconnects immediately, and a disconnect is reported firs
   await closeAll(a, restarted);
 });
 
-test('a node that is dialled by a peer dials back immediately, despite its backoff', async () => {
+test('a node that is dialled by a peer dials back immediately, despite its backoff', async (t) => {
   const a = createTestNode(1);
+  // A long backoff never ends, so a node that waited for it would never connect.
+  const after = a.clock.after.bind(a.clock);
+  t.mock.method(a.clock, 'after', (ms: number, callback: () => void) => after(ms, ms > 1_000 ? () => {} : callback));
   // Leaves out node 3, whose retries would be counted too.
   a.network.setPeers(new Map([[2, ['127.0.0.1:1']]]));
   await a.network.start(a.handler);
@@ -156,10 +159,8 @@ test('a node that is dialled by a peer dials back immediately, despite its backo
   const b = createTestNode(2);
   await b.network.start(b.handler);
   a.network.setAddress(2, `127.0.0.1:${b.network.port}`);
-  const retries = a.logger.retryDelaysMs.length;
   b.network.setAddress(1, `127.0.0.1:${a.network.port}`);
   await a.handler.waitForConnected(2);
-  assert.equal(a.logger.retryDelaysMs.length, retries, 'the node must not wait for its next scheduled attempt');
   await closeAll(a, b);
 });
 
