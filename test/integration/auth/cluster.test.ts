@@ -73,11 +73,7 @@ storeTest(
     assert.equal((await stores[0].users.list()).length, 10, 'concurrent user changes must not overwrite each other');
     const temporary = await stores[0].users.issue('app');
     for (const address of endpoints) while ((await whoamiStatus(address, temporary.token)) !== 200);
-    // A busy machine may miss the time limit for confirmations.
-    await stores[1].users.revoke('app', temporary.id).catch((error) => {
-      if (error.code !== 'ERAFT_UNCONFIRMED') throw error;
-      return stores[1].users.confirm();
-    });
+    await stores[1].users.revoke('app', temporary.id);
     for (const address of endpoints) while ((await whoamiStatus(address, temporary.token)) !== 401);
 
     // Wait until the first node has applied everything, then restart it alone, without a quorum.
