@@ -813,6 +813,12 @@ export declare function hasSpareCpus(): boolean
 export declare function listenOnSharedPort(ipAddress: string, port: number, isFirst: boolean): Array<number>
 
 /**
+ * Sets glibc's `M_MMAP_THRESHOLD` and `M_TRIM_THRESHOLD` for the whole process, which also stops
+ * glibc from raising them. See mallopt(3). Does nothing with other C libraries.
+ */
+export declare function setNativeHeapThresholds(mmapBytes: number, trimBytes: number): void
+
+/**
  * For tests. Returns the location and message of the first panic, on any thread, since the
  * previous call. The first call starts the recording.
  */

@@ -839,6 +839,7 @@ module.exports.BackupFilter = nativeBinding.BackupFilter
 module.exports.Engine = nativeBinding.Engine
 module.exports.hasSpareCpus = nativeBinding.hasSpareCpus
 module.exports.listenOnSharedPort = nativeBinding.listenOnSharedPort
+module.exports.setNativeHeapThresholds = nativeBinding.setNativeHeapThresholds
 module.exports.takePanic = nativeBinding.takePanic
 module.exports.trimNativeHeap = nativeBinding.trimNativeHeap
 module.exports.usableCpus = nativeBinding.usableCpus

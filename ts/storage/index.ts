@@ -19,7 +19,13 @@ export {
   RECORD_KINDS,
 } from './log-store.js';
 // These calls to the operating system are exported here only because they are part of the same native addon.
-export { listenOnSharedPort, loadOsScheduler, loadSocketIdentifier, trimNativeHeap } from './native.js';
+export {
+  listenOnSharedPort,
+  loadOsScheduler,
+  loadSocketIdentifier,
+  setNativeHeapThresholds,
+  trimNativeHeap,
+} from './native.js';
 export { attachStorage, deleteMemoryDisk, openStorage } from './native-storage.js';
 export {
   type InspectedDataDir,

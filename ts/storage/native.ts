@@ -59,6 +59,11 @@ export function trimNativeHeap(): Promise<void> {
   return loadAddon().trimNativeHeap();
 }
 
+/** Sets glibc's `M_MMAP_THRESHOLD` and `M_TRIM_THRESHOLD` (see mallopt(3)), and does nothing with other C libraries. */
+export function setNativeHeapThresholds(mmapBytes: number, trimBytes: number): void {
+  loadAddon().setNativeHeapThresholds(mmapBytes, trimBytes);
+}
+
 /**
  * Converts an error from the addon to an `EraftError` if it has an eraft code, and returns any other value unchanged. A
  * native call that throws has had no effect, so the default outcome is `not-applied`. The addon sends the explanation

@@ -18,3 +18,17 @@ pub fn trim_native_heap() -> AsyncTask<Blocking<()>> {
         Ok(())
     })
 }
+
+/// Sets glibc's `M_MMAP_THRESHOLD` and `M_TRIM_THRESHOLD` for the whole process, which also stops
+/// glibc from raising them. See mallopt(3). Does nothing with other C libraries.
+#[napi(catch_unwind)]
+pub fn set_native_heap_thresholds(mmap_bytes: i32, trim_bytes: i32) {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    // SAFETY: `mallopt` takes no pointer. glibc itself changes both values while threads allocate.
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, mmap_bytes);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, trim_bytes);
+    }
+    #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
+    let _ = (mmap_bytes, trim_bytes);
+}

@@ -1,4 +1,4 @@
-// Periodically returns freed native memory to the operating system. An embedded store does not do this, because it
+// Returns freed native memory to the operating system. An embedded store does not do this, because it
 // affects the whole process.
 //
 // glibc divides its heap into arenas, and shrinks each only from its end. Without trimming, every arena keeps the
@@ -6,7 +6,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { MiB } from '../../base/limits.js';
 import { memoryUsage } from '../../base/process-limits.js';
-import { trimNativeHeap } from '../../storage/index.js';
+import { setNativeHeapThresholds, trimNativeHeap } from '../../storage/index.js';
 
 /** Trimming delays threads that allocate, so the next interval is this many times as long as the last trim. */
 const INTERVAL_FACTOR = 1_000;
@@ -15,6 +15,22 @@ const INTERVAL_MS_MAX = 60_000;
 /** The measured time to trim a heap in which every second block of 16 KiB is free. */
 const TRIM_MS_PER_MIB = 0.1;
 const ELECTION_TIMEOUT_FRACTION_MAX = 0.2;
+
+/** An arena shrinks once this much at its end is free. */
+const TRIM_THRESHOLD_BYTES = 1 * MiB;
+/**
+ * Blocks of this size get their own mappings. Setting the trim threshold also stops glibc from raising this one, so it
+ * is set to the highest value that glibc would choose. With 1 MiB, page faults slow puts of large values by a fifth.
+ */
+const MMAP_THRESHOLD_BYTES = 32 * MiB;
+
+/**
+ * Limits the free memory at the end of each arena, which `trimNativeHeap` releases only for the main thread's arena. By
+ * default, glibc raises that limit to twice the largest block that has been freed, up to 64 MiB for each arena.
+ */
+export function limitFreeArenaMemory(): void {
+  setNativeHeapThresholds(MMAP_THRESHOLD_BYTES, TRIM_THRESHOLD_BYTES);
+}
 
 /** Returns whether trimming a process of this size is too brief to cause an election. */
 export function isTrimSafe(residentBytes: number, electionTimeoutMs: number): boolean {

@@ -21,7 +21,7 @@ import { EXIT, type ExitCode, renderError } from '../exit.js';
 import { escapeForTerminal } from '../io.js';
 import { type LogContext, openLogger } from '../logging.js';
 import { exitWithoutWaiting, stopSignals } from '../signals.js';
-import { trimHeapPeriodically } from './heap-trimming.js';
+import { limitFreeArenaMemory, trimHeapPeriodically } from './heap-trimming.js';
 import { watchRootTokenFile } from './root-token-file.js';
 import { defaultListenerThreads } from './thread-count.js';
 import { optimizeSooner, setHeapGrowth } from './v8.js';
@@ -69,6 +69,7 @@ export async function runNode(
   const wasStoppedDuringStart = (await Promise.race([stopRequest, undefined])) !== undefined;
   context.node = node.id;
   optimizeSooner();
+  limitFreeArenaMemory();
   trimHeapPeriodically(config.electionTimeoutMs).catch((error) =>
     logger.warn('cannot return freed memory to the operating system', { error }),
   );
