@@ -6,7 +6,7 @@ import { type ScryptOptions, scrypt } from 'node:crypto';
 import { test } from 'node:test';
 import { promisify } from 'node:util';
 import { KiB, MiB } from '../../../ts/base/limits.js';
-import { isTrimSafe, limitFreeArenaMemory } from '../../../ts/cli/serve/heap-trimming.js';
+import { isTrimSafe, limitFreeArenaMemory, setsMallocThreshold } from '../../../ts/cli/serve/heap-trimming.js';
 import { trimNativeHeap } from '../../../ts/storage/index.js';
 import { collectGarbage } from '../../support/garbage.js';
 
@@ -40,7 +40,7 @@ test('trimming releases the memory of a burst, and keeps the buffers that are st
 test('the arenas of other threads do not keep the large blocks that were freed at their ends', async () => {
   const blockBytes = 16 * MiB;
   limitFreeArenaMemory();
-  // The threads make their lasting allocations first, so that none of those lies after a large block.
+  // The threads make their lasting allocations first, or else the large blocks would not be at the ends.
   await useBlocksInThreadPool(64, 16 * KiB);
   await trimNativeHeap();
   const bytesBefore = process.memoryUsage.rss();
@@ -50,6 +50,13 @@ test('the arenas of other threads do not keep the large blocks that were freed a
 
   const keptBytes = process.memoryUsage.rss() - bytesBefore;
   assert.ok(keptBytes < blockBytes, `${keptBytes} bytes were kept`);
+});
+
+test("an operator's malloc thresholds are recognized", () => {
+  assert.equal(setsMallocThreshold({ MALLOC_MMAP_THRESHOLD_: '131072' }), true);
+  assert.equal(setsMallocThreshold({ MALLOC_TRIM_THRESHOLD_: '0' }), true);
+  assert.equal(setsMallocThreshold({ GLIBC_TUNABLES: 'glibc.malloc.arena_max=2:glibc.malloc.trim_threshold=0' }), true);
+  assert.equal(setsMallocThreshold({ GLIBC_TUNABLES: 'glibc.malloc.arena_max=2', MALLOC_ARENA_MAX: '2' }), false);
 });
 
 test('a node is not trimmed if it is too large for its election timeout', () => {

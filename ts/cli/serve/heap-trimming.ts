@@ -16,20 +16,26 @@ const INTERVAL_MS_MAX = 60_000;
 const TRIM_MS_PER_MIB = 0.1;
 const ELECTION_TIMEOUT_FRACTION_MAX = 0.2;
 
-/** An arena shrinks once this much at its end is free. */
+/** Freeing a large block shrinks its arena if this much at the end is free. */
 const TRIM_THRESHOLD_BYTES = 1 * MiB;
 /**
- * Blocks of this size get their own mappings. Setting the trim threshold also stops glibc from raising this one, so it
- * is set to the highest value that glibc would choose. With 1 MiB, page faults slow puts of large values by a fifth.
+ * Smaller blocks never get their own mappings. Setting the trim threshold also stops glibc from raising this one, so it
+ * is set to glibc's maximum. If values of 1 MiB got their own mappings, page faults would slow their puts by a fifth.
  */
 const MMAP_THRESHOLD_BYTES = 32 * MiB;
 
 /**
  * Limits the free memory at the end of each arena, which `trimNativeHeap` releases only for the main thread's arena. By
- * default, glibc raises that limit to twice the largest block that has been freed, up to 64 MiB for each arena.
+ * default, glibc raises that limit as larger blocks are freed, up to 64 MiB for each arena.
  */
 export function limitFreeArenaMemory(): void {
-  setNativeHeapThresholds(MMAP_THRESHOLD_BYTES, TRIM_THRESHOLD_BYTES);
+  if (!setsMallocThreshold(process.env)) setNativeHeapThresholds(MMAP_THRESHOLD_BYTES, TRIM_THRESHOLD_BYTES);
+}
+
+/** Returns whether the operator has chosen either threshold, in which case glibc raises neither. */
+export function setsMallocThreshold(env: NodeJS.ProcessEnv): boolean {
+  const hasTunable = /glibc\.malloc\.(mmap|trim)_threshold=/.test(env.GLIBC_TUNABLES ?? '');
+  return hasTunable || Boolean(env.MALLOC_MMAP_THRESHOLD_ || env.MALLOC_TRIM_THRESHOLD_);
 }
 
 /** Returns whether trimming a process of this size is too brief to cause an election. */
