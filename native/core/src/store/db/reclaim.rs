@@ -39,6 +39,8 @@ const URGENT_GARBAGE_DIVISOR: u64 = 128;
 const START_DELAY_MS: u64 = 5_000;
 /// The pause after a compaction, as a multiple of its duration.
 const PAUSE_FACTOR: u32 = 4;
+/// The key at which a sweep begins.
+const SMALLEST_KEY: Vec<u8> = Vec::new();
 
 /// An evenly spaced sample of the RocksDB keys that were deleted since the last lookup.
 #[derive(Default)]
@@ -75,6 +77,16 @@ struct PlannedCompaction {
     /// Indexes into `Reclaimer::garbage`.
     samples: Range<usize>,
     due_at_ms: u64,
+}
+
+/// What a compaction covers, in order of preference.
+enum Target {
+    /// The key range of these indexes into `Reclaimer::garbage`.
+    Garbage(Range<usize>),
+    /// The part of the sweep that begins at this key.
+    SweepPart(Vec<u8>),
+    /// Without the space to sweep, this can still succeed if nearly all rows are deleted.
+    WholeStore,
 }
 
 pub struct Reclaimer {
@@ -116,17 +128,13 @@ impl Reclaimer {
 
     pub fn set_urgent(&mut self, is_urgent: bool) {
         if is_urgent && !self.is_urgent {
-            self.sweep_from.get_or_insert_default();
+            self.sweep_from.get_or_insert(SMALLEST_KEY);
         }
         self.is_urgent = is_urgent;
     }
 
     pub fn has_garbage(&self) -> bool {
         total_bytes(&self.garbage) >= RECLAIM_BYTES_MIN
-    }
-
-    fn has_space_to_sweep(&self) -> bool {
-        largest_compaction_fits(&self.database)
     }
 
     /// Adds the rows that the sampled deletions hide to `garbage`.
@@ -174,7 +182,7 @@ impl Reclaimer {
     /// Updates the estimate of the garbage, and returns true if the caller should flush and then
     /// call `start`. Call it about once a second. Also call it with `will_flush` before a
     /// flush for any other reason, after which the deleted rows could no longer be looked up. May
-    /// read from disk. If there is no space to sweep in parts, this calls `start` itself.
+    /// read from disk. A compaction that needs no flush starts at once.
     pub fn poll(&mut self, now_ms: u64, will_flush: bool) -> bool {
         if !will_flush && now_ms < self.measure_at_ms {
             return false;
@@ -185,7 +193,7 @@ impl Reclaimer {
         // The garbage of a failed compaction is no longer listed, so only a sweep can find it.
         let failure_count = self.database.int_property(BACKGROUND_ERRORS);
         if std::mem::replace(&mut self.failure_count, failure_count) != failure_count {
-            self.sweep_from = Some(Vec::new());
+            self.sweep_from = Some(SMALLEST_KEY);
         }
         if let Some(finished) = self.compaction.take_if(|thread| thread.is_finished()) {
             let pause = finished.join().unwrap_or_default() * PAUSE_FACTOR;
@@ -194,52 +202,85 @@ impl Reclaimer {
         if self.compaction.is_some() {
             return false;
         }
+        self.plan(now_ms);
+        if !self.is_due(now_ms) {
+            return false;
+        }
+        match self.next_target() {
+            Some(Target::Garbage(_) | Target::SweepPart(_)) => true,
+            // This is retried while the disk is full, and each flush would add a table file.
+            Some(Target::WholeStore) => {
+                self.compact(Target::WholeStore);
+                false
+            }
+            None => false,
+        }
+    }
+
+    /// Starts a compaction. The target is chosen again, because the flush has used disk space.
+    pub fn start(&mut self) {
+        if let Some(target) = self.next_target() {
+            self.compact(target);
+        }
+    }
+
+    /// Updates the key range of the planned compaction, without postponing it.
+    fn plan(&mut self, now_ms: u64) {
         let due_at_ms = match &self.planned {
             Some(planned) => planned.due_at_ms,
             None => now_ms + START_DELAY_MS,
         };
         let samples = self.find_samples_to_compact(0..self.garbage.len());
         self.planned = samples.map(|samples| PlannedCompaction { samples, due_at_ms });
-        match self.planned {
-            Some(_) => self.is_urgent || now_ms >= due_at_ms.max(self.paused_until_ms),
-            None if !self.is_urgent || now_ms < self.paused_until_ms => false,
-            None if self.has_space_to_sweep() => self.sweep_from.is_some(),
-            None => {
-                self.start(); // needs no flush, which would add a table file each time
-                false
-            }
+    }
+
+    /// While reclaiming is urgent, known garbage does not wait. The other targets are compacted
+    /// only then, and always observe the pause.
+    fn is_due(&self, now_ms: u64) -> bool {
+        let has_pause_ended = now_ms >= self.paused_until_ms;
+        match &self.planned {
+            Some(planned) => self.is_urgent || (has_pause_ended && now_ms >= planned.due_at_ms),
+            None => self.is_urgent && has_pause_ended,
         }
     }
 
-    /// Starts to compact the key range of the garbage, or the next part of the sweep.
-    pub fn start(&mut self) {
+    fn next_target(&self) -> Option<Target> {
+        if let Some(planned) = &self.planned {
+            Some(Target::Garbage(planned.samples.clone()))
+        } else if largest_compaction_fits(&self.database) {
+            self.sweep_from.clone().map(Target::SweepPart)
+        } else {
+            Some(Target::WholeStore)
+        }
+    }
+
+    fn compact(&mut self, target: Target) {
         if self.database.check_not_stopped().is_err() {
             return;
         }
-        if let Some(planned) = self.planned.take() {
-            let mut keys = self
-                .garbage
-                .drain(planned.samples)
-                .map(|garbage| garbage.key);
-            let (first, last) = (keys.next(), keys.next_back());
-            drop(keys);
-            self.spawn(move |database| database.db.compact_range(first, last));
-        } else if !self.has_space_to_sweep() {
-            // Compacting the whole store can still succeed if nearly all rows are deleted.
-            self.spawn(|database| {
+        match target {
+            Target::Garbage(samples) => {
+                self.planned = None;
+                let mut keys = self.garbage.drain(samples).map(|garbage| garbage.key);
+                let (first, last) = (keys.next(), keys.next_back());
+                drop(keys);
+                self.spawn(move |database| database.db.compact_range(first, last));
+            }
+            Target::SweepPart(first) => {
+                let last = end_of_compaction(&self.database, &first);
+                self.sweep_from = last.clone();
+                self.spawn(move |database| database.db.compact_range(Some(first), last));
+            }
+            Target::WholeStore => self.spawn(|database| {
                 if live_rows_fit(database) {
                     database.db.compact_range(None::<&[u8]>, None::<&[u8]>);
                 }
-            });
-        } else if let Some(first) = self.sweep_from.take() {
-            let last = end_of_compaction(&self.database, &first);
-            self.sweep_from = last.clone();
-            self.spawn(move |database| database.db.compact_range(Some(first), last));
+            }),
         }
     }
 
-    /// Runs `compact` on its own thread. It blocks until RocksDB has finished, and the maintenance
-    /// thread must not wait.
+    /// Runs `compact` on its own thread, because `compact` blocks until RocksDB has finished, and
+    /// the maintenance thread must not wait.
     fn spawn(&mut self, compact: impl FnOnce(&Database) + Send + 'static) {
         let database = self.database.clone();
         let timed = move || {
