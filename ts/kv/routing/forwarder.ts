@@ -41,8 +41,8 @@ export interface ForwarderDeps
 }
 
 /**
- * Forwards requests unchanged to another node, usually the leader, and relays the responses. A request is forwarded at
- * most once. If no response arrives, its outcome is unknown, and sending it again could apply a write twice.
+ * Forwards requests unchanged to another node, usually the leader, and relays the responses. This class never resends
+ * a request. If no response arrives, its outcome is unknown, and sending it again could apply a write twice.
  *
  * If the target is disconnected but a peer can reach it, the request is relayed by that peer. Only the node at which a
  * request started uses a relay, so relays add one hop at most and cannot form a cycle.

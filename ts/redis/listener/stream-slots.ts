@@ -2,7 +2,7 @@
 import { type Holder, Pool } from '../../base/pool.js';
 import type { PausableConnection } from './script-queue.js';
 
-/** The limit for all threads. It leaves most of the default `readSnapshotsMax` to scans. */
+/** Divided among the threads, down to the minimum below. It leaves most of the default `readSnapshotsMax` to scans. */
 const STREAMS_MAX = 24;
 const STREAMS_PER_THREAD_MIN = 2;
 /** Administrators count as one user, because the pool would otherwise let them take every slot. */

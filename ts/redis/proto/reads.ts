@@ -89,7 +89,10 @@ export interface RedisReads {
   readonly costMax: number;
 }
 
-/** What the first unanswered command needs. */
+/**
+ * What the first unanswered command needs: another call (`continue`), one with a larger budget (`higherCostLimit`),
+ * execution through the Raft log (`log`), or a scan that reads its reply in `parts`.
+ */
 export type NextStep =
   | { readonly type: 'continue' | 'higherCostLimit' | 'log' }
   | { readonly type: 'parts'; readonly nextItem: number };
@@ -143,7 +146,7 @@ export function writeRedisReadBatch(out: Uint8Array, reads: RedisReads, logTime:
   putU32(out, DATA_FIELD, data - DATA_FIELD);
   putU32(out, REDIS_FIELD, redis - REDIS_FIELD);
   putU32(out, KEY_LENGTHS, commands.keyCount);
-  putU32(out, redis - 4, 0); // the padding after the keys
+  putU32(out, redis - 4, 0); // the padding after the keys; the writes below replace any of it that is not padding
   putU32(out, data, commands.keyBytes);
   putU32(out, redis, out.length - redis - 4);
   writeReads(out, redis + 4, reads, /* firstItem */ 0, logTime);
@@ -222,7 +225,11 @@ function writeBytes(out: Uint8Array, offset: number, bytes: Uint8Array): number 
   return offset + length;
 }
 
-/** @throws ERAFT_BAD_REQUEST */
+/**
+ * Decodes the replies in a ReadResult.
+ *
+ * @throws ERAFT_BAD_REQUEST
+ */
 export function decodeRedisResult(readResult: Uint8Array): RedisReplies {
   const { start, count } = new TableReader(readResult).vector(READ_RESULT.redis, 1);
   return decodeRedisReplies(readResult, start, start + count);
@@ -236,7 +243,11 @@ export function decodeLocalRedisResult(output: Buffer, offset: number): RedisRep
     : undefined;
 }
 
-/** @throws ERAFT_BAD_REQUEST */
+/**
+ * Decodes the contents of a ReadResult's `redis` field.
+ *
+ * @throws ERAFT_BAD_REQUEST
+ */
 export function decodeRedisReplies(bytes: Uint8Array, start = 0, end = bytes.length): RedisReplies {
   const textStart = start + REDIS_RESULT_HEADER.bytes;
   const type = textStart <= end ? NEXT_STEPS[bytes[start + REDIS_RESULT_HEADER.nextStepOffset] as number] : undefined;
