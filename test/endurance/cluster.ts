@@ -84,7 +84,7 @@ export class EnduranceCluster {
     return await text(response);
   }
 
-  /** Returns the resident size of a node after it has freed all garbage; see memory-probe.ts. */
+  /** Returns the private memory of a node after it has freed all garbage; see memory-probe.ts. */
   async retainedBytes({ id, server }: Machine): Promise<number> {
     assert.ok(server?.isRunning, `node ${id} is not running`);
     process.kill(server.pid, 'SIGUSR2');
@@ -186,7 +186,7 @@ export class EnduranceCluster {
   #onLogLine(id: number, line: string): void {
     appendFileSync(this.#path(`node-${id}.log`), `${line}\n`);
     if (line === SERVING_MARKER) return;
-    if (line.includes('"event":"memory-sample"')) this.#memorySamples.emit(String(id), JSON.parse(line).residentBytes);
+    if (line.includes('"event":"memory-sample"')) this.#memorySamples.emit(String(id), JSON.parse(line).privateBytes);
     if (!line.startsWith('{') || (line.includes('"level":"error"') && !EXPECTED_ERROR.test(line)))
       this.#report.fail(`the log of node ${id}`, line);
   }

@@ -5,6 +5,7 @@
 import { once } from 'node:events';
 import { Session } from 'node:inspector/promises';
 import { trimNativeHeap } from '../../ts/storage/native.js';
+import { privateBytesOf } from './usage.js';
 
 const COLLECT = 'HeapProfiler.collectGarbage';
 
@@ -28,6 +29,6 @@ async function collectGarbageInAllThreads(): Promise<void> {
 process.on('SIGUSR2', async () => {
   await collectGarbageInAllThreads();
   await trimNativeHeap();
-  const line = { event: 'memory-sample', residentBytes: process.memoryUsage.rss() };
+  const line = { event: 'memory-sample', privateBytes: privateBytesOf(process.pid) };
   process.stderr.write(`${JSON.stringify(line)}\n`);
 });

@@ -6,14 +6,14 @@ import { BACKUP_DIR } from './backups.js';
 import type { EnduranceCluster, Machine } from './cluster.js';
 import { detectDrift, median, POINTS_MIN } from './drift.js';
 import type { Report } from './report.js';
-import { diskBytesOf, rssBytesOf } from './usage.js';
+import { diskBytesOf, privateBytesOf } from './usage.js';
 
 /** The change logs grow for their whole retention period, and RocksDB frees their oldest rows some time later. */
 export const WARM_UP_MS = 3 * LIMITS.changeLogRetentionMs;
 /** The tolerated growth in open file descriptors. Their number varies with the open SST files and connections. */
 const FD_GROWTH_MAX = 32;
 const SERIES = [
-  ['nodeRss', 'memory'],
+  ['nodeMemoryWithGarbage', 'memory'],
   ['nodeMemory', 'memory'],
   ['clientMemory', 'memory'],
   ['data', 'disk'],
@@ -50,7 +50,7 @@ export class Resources {
     const sampled = machines[0] as Machine;
     const pid = sampled.server?.pid ?? 0;
     const sizes = {
-      nodeRss: rssBytesOf(pid),
+      nodeMemoryWithGarbage: privateBytesOf(pid),
       nodeMemory: await this.#cluster.retainedBytes(sampled),
       clientMemory: retainedBytes(),
       clientRss: process.memoryUsage.rss(),

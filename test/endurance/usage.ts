@@ -7,9 +7,12 @@ import { KiB } from '../../ts/base/limits.js';
 /** The unit of st_blocks, regardless of the file system's block size. */
 const BLOCK_BYTES = 512;
 
-/** Returns the resident set size of a process. Throws if the process has exited. */
-export function rssBytesOf(pid: number): number {
-  const match = /^VmRSS:\s+(\d+) kB$/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'));
+/**
+ * Returns the resident memory of a process, without mapped files such as program code. The kernel can evict those at
+ * any time, which would hide a leak. Throws if the process has exited.
+ */
+export function privateBytesOf(pid: number): number {
+  const match = /^RssAnon:\s+(\d+) kB$/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'));
   assert.ok(match, `process ${pid} has exited`);
   return Number(match[1]) * KiB;
 }

@@ -6,7 +6,8 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { diskBytesOf, rssBytesOf } from '../../endurance/usage.js';
+import { KiB, MiB } from '../../../ts/base/limits.js';
+import { diskBytesOf, privateBytesOf } from '../../endurance/usage.js';
 import { seededBytes } from '../../support/seeds.js';
 
 test('disk usage counts the allocated bytes of all subdirectories', (t) => {
@@ -19,12 +20,13 @@ test('disk usage counts the allocated bytes of all subdirectories', (t) => {
   assert.ok(bytes >= 200_000 && bytes < 300_000, `${bytes}`);
 });
 
-test('the resident set size of this process is close to what Node reports', () => {
-  const ratio = rssBytesOf(process.pid) / process.memoryUsage.rss();
-  assert.ok(ratio > 0.5 && ratio < 2, `${ratio}`);
+test('private memory includes a buffer of this process, and is less than its peak resident size', () => {
+  const buffer = Buffer.alloc(16 * MiB, 'x');
+  const bytes = privateBytesOf(process.pid);
+  assert.ok(bytes > buffer.length && bytes < process.resourceUsage().maxRSS * KiB, `${bytes}`);
 });
 
-test('reading the resident set size of a process that does not exist throws', () => {
+test('reading the private memory of a process that does not exist throws', () => {
   // Linux allows process ids up to 2^22.
-  assert.throws(() => rssBytesOf(2 ** 22 + 1), { code: 'ENOENT' });
+  assert.throws(() => privateBytesOf(2 ** 22 + 1), { code: 'ENOENT' });
 });
