@@ -64,7 +64,7 @@ export interface LinkOptions {
  *
  * A `MessagePort` queues without limit, and the other thread may be blocked for any time. So the link counts what is
  * unread. At `UNREAD_MESSAGES_MAX` the link is *congested*: only the latest notification on each topic is kept, and log
- * lines are dropped. Frames are never dropped, so their sender must limit them by `unreadBytes`. Any other message first
+ * lines are dropped. Frames are never dropped, so their sender must limit them by `unreadBytes`. A call or result first
  * sends the notifications that were kept, so that it does not overtake them.
  */
 export class ThreadLink<Remote extends Methods<Remote>> {
