@@ -21,7 +21,8 @@ test('disk usage counts the allocated bytes of all subdirectories', (t) => {
 });
 
 test('private memory includes a buffer of this process, and is less than its peak resident size', () => {
-  const buffer = Buffer.alloc(16 * MiB, 'x');
+  // It is larger than all mapped files, so a reading of those would fail.
+  const buffer = Buffer.alloc(256 * MiB, 'x');
   const bytes = privateBytesOf(process.pid);
   assert.ok(bytes > buffer.length && bytes < process.resourceUsage().maxRSS * KiB, `${bytes}`);
 });
