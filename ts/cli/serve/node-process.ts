@@ -68,7 +68,7 @@ export async function runNode(
   // The request wins this race only if it has already arrived.
   const wasStoppedDuringStart = (await Promise.race([stopRequest, undefined])) !== undefined;
   context.node = node.id;
-  optimizeSooner();
+  if (config.peerListen === undefined) optimizeSooner();
   limitFreeArenaMemory();
   trimHeapPeriodically(config.electionTimeoutMs).catch((error) =>
     logger.warn('cannot return freed memory to the operating system', { error }),

@@ -42,7 +42,11 @@ export function setHeapGrowth(memoryBytes: number): void {
  * code of the start is not optimized in vain.
  *
  * Much of a node's code runs once per batch. By default, it takes V8 hundreds of thousands of pipelined requests to get
- * to that code, during which a new node or leader is about 15% slower. Only Node 20 has this flag.
+ * to that code, during which a new node is about 15% slower. Only Node 20 has this flag.
+ *
+ * This suits only a node without peers. After a failover, every node runs code that it has not run before, and
+ * optimizing all of it at once takes the CPUs from the requests. With three nodes on two cores, the flag lengthened the
+ * write outage of a graceful stop from 60 ms to 150 ms.
  */
 export function optimizeSooner(): void {
   if (process.versions.node.startsWith('20.')) setFlagsFromString(`--interrupt-budget=${INTERRUPT_BUDGET_BYTES}`);
