@@ -1,4 +1,4 @@
-import type { MultiRaft } from '../../../ts/multiraft/multi-raft.js';
+import { MultiRaft } from '../../../ts/multiraft/multi-raft.js';
 import { ControlMessageSender } from '../../../ts/multiraft/peers/control-messages.js';
 import type { Replica } from '../../../ts/multiraft/replica.js';
 import { Scheduler } from '../../../ts/multiraft/scheduler.js';
@@ -37,6 +37,7 @@ export class ControlWorkIsTriggered implements Invariant {
       lastMessage = message.type;
       ControlMessageSender.prototype.send.call(controlMessages, to, message);
     };
+    const placementRetries = countPlacementRetries(multiRaft);
     loop.turn = () => {
       const previousCount = dataTurnCount;
       turn();
@@ -48,11 +49,12 @@ export class ControlWorkIsTriggered implements Invariant {
       if (unnoticed !== undefined)
         this.#fail(multiRaft, `a change of role or quarantine in group ${unnoticed.groupId}`);
       const before = stateOf(multiRaft, replicas);
+      const retriesBefore = placementRetries();
       lastMessage = '';
       for (const replica of replicas) scheduler.scheduled.add(Object.assign(replica, { needsControlTurn: true }));
       turn();
       const after = stateOf(multiRaft, replicas);
-      if (multiRaft.isStopped) return;
+      if (multiRaft.isStopped || placementRetries() > retriesBefore) return;
       if (lastMessage !== '') this.#fail(multiRaft, `a ${lastMessage} message`);
       else if (after !== before) this.#fail(multiRaft, `the change from ${before} to ${after}`);
     };
@@ -61,6 +63,21 @@ export class ControlWorkIsTriggered implements Invariant {
   #fail({ nodeId }: MultiRaft, work: string): void {
     this.#context.fail('ControlWorkIsTriggered', `on node ${nodeId}, nothing has requested a control turn for ${work}`);
   }
+}
+
+/**
+ * Returns a function that tells how often the node has repeated a placement command. A retry becomes due through time
+ * alone, so nothing requests a turn for it. It runs in the next tick or control turn.
+ */
+function countPlacementRetries(multiRaft: MultiRaft): () => number {
+  const distinctCommands = new Set<string>();
+  let sentCount = 0;
+  multiRaft.sendPlacementCommand = (command) => {
+    sentCount++;
+    distinctCommands.add(JSON.stringify(command));
+    MultiRaft.prototype.sendPlacementCommand.call(multiRaft, command);
+  };
+  return () => sentCount - distinctCommands.size;
 }
 
 /** Such progress has its own signal, which is on its way. */
