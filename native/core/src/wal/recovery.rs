@@ -135,10 +135,12 @@ fn finish_replay(
     segment_files: &[SegmentFile],
     repair_state: Option<&RepairState>,
 ) -> Result<State, WalError> {
-    // A repair may have salvaged newer bases than the intact frames contain. Apply them.
+    // A repair may have salvaged removals and bases that the intact frames lack. Apply them.
     // `repair_items` is the encoding of these changes, to be written with the next checkpoint.
     let repair_items = repair_state.map_or(Vec::new(), |repair_state| {
-        replayer.apply_salvaged_bases(repair_state)
+        let mut items = replayer.apply_salvaged_removals(repair_state);
+        items.extend(replayer.apply_salvaged_bases(repair_state));
+        items
     });
     let mut segments = BTreeMap::new();
     for file in segment_files {

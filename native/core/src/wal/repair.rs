@@ -142,6 +142,7 @@ fn plan(
     damaged_scan.finish(next_sequence, is_newest_complete);
     let previous = previous_state.map_or(&[][..], |previous_state| &previous_state.groups);
     let mut groups: BTreeSet<u32> = full_scan.groups.keys().copied().collect();
+    groups.extend(full_scan.confs.keys());
     groups.extend(previous.iter().map(|group| group.group));
     groups.extend(known_groups);
     let group_repair_state = |group: u32| {

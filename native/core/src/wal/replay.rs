@@ -3,7 +3,7 @@
 //!
 //! Rewritten entries can appear after entries with higher indexes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use super::WalError;
@@ -282,6 +282,26 @@ impl Replayer {
         if header.kind == record::KIND_CONF {
             group.conf_records.push((header.index, payload.to_vec()));
         }
+    }
+
+    /// Called after a corruption. Repeats the removals that lie beyond it, and returns their
+    /// encoded items, to be written with the next checkpoint. The segments with the earlier entries
+    /// of such a group may already be deleted.
+    ///
+    /// `repair_state` lists every group that appears in a readable frame, unless its last such item
+    /// is a removal. So a replayed group that is not listed was removed. One that was created again
+    /// is listed, and keeps its earlier log, marked as damaged.
+    pub fn apply_salvaged_removals(&mut self, repair_state: &RepairState) -> Vec<u8> {
+        let mut removed: BTreeSet<u32> = self.groups.keys().copied().collect();
+        for listed in &repair_state.groups {
+            removed.remove(&listed.group);
+        }
+        let mut items = Vec::new();
+        for group in removed {
+            self.remove_group(group);
+            Item::RemoveGroup { group }.encode(&mut items);
+        }
+        items
     }
 
     /// Called after a corruption. `repair_state` has a compaction point for each group, possibly

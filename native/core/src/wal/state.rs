@@ -143,8 +143,8 @@ pub struct State {
     pub closing: Option<ShutdownMode>,
     /// Encoded items that are written at the start of the first checkpoint after a corruption.
     /// Repair (`repair.rs`) can raise terms, votes and compacted indexes above those in the frames
-    /// before the corruption. These items record the changes, so that recovery does not reject the
-    /// checkpoint as contradicting those frames.
+    /// before the corruption, and can remove groups. These items record the changes, so that
+    /// recovery does not reject the checkpoint as contradicting those frames.
     pub repair_items: Vec<u8>,
     /// True if `Wal::compact` was called since the writer last checked for segments to retire.
     pub retire_requested: bool,

@@ -3,7 +3,7 @@
 //!
 //! The WAL has no thread here. Writes and removals are queued until `run_until_idle` performs them.
 
-use eraft_core::wal::WalError;
+use eraft_core::wal::{WalError, WalOptions};
 use proptest::prelude::*;
 
 use crate::support::seeds;
@@ -79,6 +79,36 @@ fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
 
     // The loose bounds only show that both detected and harmless flips occurred.
     assert!(flips.detected > 2000 && flips.harmless > 100, "{flips:?}");
+}
+
+#[test]
+fn after_a_repair_a_removed_group_is_absent_or_marked_as_damaged() {
+    let mut recorder = RecordingWal::new();
+    for index in 1..=40 {
+        recorder.write(entry(GROUP_2, index));
+    }
+    // This frees the segments with the first entries of the group, but not the one with its last.
+    recorder.remove_group(GROUP_2);
+    recorder.write(entries(GROUP_1, 1..=2));
+    recorder.wal.run_until_idle();
+
+    let mut repairs_without_group = 0;
+    recorder.close().for_each_bit_flip(|corrupted, context| {
+        let options = || WalOptions {
+            repair_groups: Some(vec![GROUP_1]),
+            ..options_with_small_segments()
+        };
+        let disk = corrupted.copy_with_all_writes_synced();
+        let wal = TestWal::open(&disk, options()).expect(context);
+        match wal.recovered_groups.iter().find(|log| log.group == GROUP_2) {
+            // The flip has hit the removal.
+            Some(log) => assert!(log.damage.is_some(), "{context}"),
+            None => repairs_without_group += u32::from(wal.recovered(GROUP_1).damage.is_some()),
+        }
+        let reopened = TestWal::open(&disk.after_power_loss(), options()).expect(context);
+        assert_eq!(reopened.recovered_groups, wal.recovered_groups, "{context}");
+    });
+    assert!(repairs_without_group > 100);
 }
 
 #[test]
