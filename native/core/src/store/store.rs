@@ -915,10 +915,11 @@ impl Store {
     /// Ignores those that have since been installed or removed.
     pub fn mark_discarded(&self, groups: &BTreeSet<u32>) {
         let mut published = self.published.lock();
-        let groups = groups.iter().copied();
-        published.discarded = groups
-            .filter(|id| !published.has_or_had_replica(*id))
-            .collect();
+        for &group in groups {
+            if !published.has_or_had_replica(group) {
+                published.discarded.insert(group);
+            }
+        }
     }
 
     pub fn is_discarded(&self, group: u32) -> bool {
