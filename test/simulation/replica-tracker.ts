@@ -41,6 +41,8 @@ export class ReplicaTracker {
   readonly #node: SimulatedNode;
   readonly #observer: ReplicaObserver;
   readonly #replicas = new Map<number, TrackedReplica>();
+  /** The last removed replica of each group. Its log reappears if a corruption hits the removal. */
+  readonly #removed = new Map<number, TrackedReplica>();
 
   constructor(node: SimulatedNode, observer: ReplicaObserver) {
     this.#node = node;
@@ -90,7 +92,7 @@ export class ReplicaTracker {
     }
   }
 
-  /** Tracks a split child that recovery found, but that the storage had not reported before the crash. */
+  /** Tracks a split child that the storage had not reported before the crash, or a removed replica that is back. */
   #addRecoveredChild(recovered: GroupRecovery): TrackedReplica | null {
     const { group, conf, compactedIndex: index, compactedTerm: term } = recovered;
     if (conf === undefined) return null;
@@ -105,6 +107,11 @@ export class ReplicaTracker {
       return restored;
     }
     const replica = this.#add(group, id, { parent: inheritedFrom(members) ?? 0, index, term });
+    const removed = this.#removed.get(group);
+    if (recovered.damaged !== undefined && removed?.id === id) {
+      replica.image = removed.image;
+      return replica;
+    }
     // The child starts with the parent's entries up to `index`. After the child's first configuration change, `parent`
     // is 0, and the entries are looked up under the child's own group id.
     replica.image.initFromSplit(this.#observer.entriesUpTo?.(inheritedFrom(members) ?? group, index, term) ?? []);
@@ -171,7 +178,9 @@ export class ReplicaTracker {
 
   onRemovalDurable(group: number): void {
     const replica = this.#replicas.get(group);
-    if (replica !== undefined) replica.isRemovalDurable = true;
+    if (replica === undefined) return;
+    replica.isRemovalDurable = true;
+    this.#removed.set(group, replica);
     this.#replicas.delete(group);
   }
 

@@ -1,0 +1,88 @@
+// A corrupt log on a node that has removed a replica, in each state of its store. The log then ends at the corruption,
+// so it may lack the removal, and a new store knows neither the removal nor where the log ended.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { deleteMemoryDisk } from '../../../ts/storage/index.js';
+import { parseBitRot } from '../../simulation/disk.js';
+import { copyMemoryDisk, corruptMemoryDisk } from '../../support/memory-disks.js';
+import {
+  assertRebuilt,
+  damageAndRead,
+  damageOf,
+  open,
+  REPAIR_TIMEOUT_MS,
+} from '../../support/scenarios/store-damage.js';
+import type { ShardedHarness } from '../../support/simulated/sharded-harness.js';
+
+const SHARD = 3;
+const SEEDS_MAX = 2_000;
+
+/** What happens to the store of node 3 after a replica's removal. Each ends with the node down. */
+const STORES_AFTER_REMOVAL: Record<string, (harness: ShardedHarness) => Promise<unknown>> = {
+  intact: (harness) => harness.crash(3),
+  async rebuilt(harness) {
+    damageAndRead(harness, 3);
+    await assertRebuilt(harness);
+    await harness.crash(3);
+  },
+  async 'being rebuilt'(harness) {
+    damageAndRead(harness, 3);
+    const isDiscarded = () => damageOf(harness, 3)?.store === undefined;
+    await harness.runUntil(() => !isDiscarded(), 'the damage');
+    await harness.runUntil(isDiscarded, 'the discard', REPAIR_TIMEOUT_MS);
+    await harness.crash(3);
+  },
+  async unreadable(harness) {
+    await harness.crash(3);
+    harness.sim.node(3).damageStore('manifest');
+  },
+};
+
+/**
+ * The numbers of the WAL frames to corrupt. They change if the scenario writes more or fewer frames. To find them again,
+ * print the results of `corruptMemoryDisk`: the removal is the first `Batch` after the last entry of the shard.
+ */
+const FRAMES = {
+  'before the last checkpoint': 52,
+  'in the last entry of the replica': 80,
+  'in the removal': 84,
+};
+
+/** Returns a seed for `injectBitRot` that hits the given frame. Tries the seeds on copies of the disk. */
+function seedForFrame(disk: string, frame: number): number {
+  const copy = `${disk}-trial`;
+  for (let seed = 1; seed <= SEEDS_MAX; seed++) {
+    copyMemoryDisk(disk, copy);
+    const location = parseBitRot(corruptMemoryDisk(copy, seed) ?? '');
+    deleteMemoryDisk(copy);
+    if (location?.frame === frame) return seed;
+  }
+  assert.fail(`the log has no frame ${frame}`);
+}
+
+for (const [state, prepare] of Object.entries(STORES_AFTER_REMOVAL))
+  for (const [place, frame] of Object.entries(FRAMES))
+    test(`a node repairs a corruption ${place}, with a store that is ${state}`, async () => {
+      await using harness = await open(7314, { splits: '5' });
+      const node = harness.sim.node(3);
+      const isRemoved = () => node.tracker.find(SHARD) === undefined;
+      await harness.runUntilDone(harness.cluster.move(SHARD, [1, 2], { force: true }));
+      await harness.runUntil(isRemoved, 'the removal');
+      await harness.runUntilDone(harness.textKv.put('1', '5'));
+      await prepare(harness);
+      node.injectBitRot(seedForFrame(node.memoryName, frame));
+
+      await harness.start(3);
+      assert.equal(damageOf(harness, 3)?.store !== undefined, state === 'unreadable');
+      // Only the tombstone in the original store can stand in for an unreadable removal.
+      assert.equal(isRemoved(), frame !== FRAMES['in the removal'] || state === 'intact');
+      const { service } = harness.sim.kvNode(3);
+      await harness.runUntil(
+        () => service.notReplicatingReason === undefined && isRemoved(),
+        'the repair',
+        REPAIR_TIMEOUT_MS,
+      );
+      await harness.runUntilDone(harness.cluster.move(SHARD, [1, 2, 3], { force: true }));
+      await harness.waitForStablePlacement();
+      await assertRebuilt(harness);
+    });
