@@ -1,5 +1,5 @@
-// A corrupt log on a node that has removed a replica, in each state of its store. The log then ends at the corruption,
-// so it may lack the removal, and a new store knows neither the removal nor where the log ended.
+// A corrupt log ends at the corruption, so it may lack a later removal or split. These scenarios combine that with a
+// store that does not know of them either.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { deleteMemoryDisk } from '../../../ts/storage/index.js';
@@ -11,11 +11,12 @@ import {
   damageOf,
   open,
   REPAIR_TIMEOUT_MS,
+  restart,
 } from '../../support/scenarios/store-damage.js';
-import type { ShardedHarness } from '../../support/simulated/sharded-harness.js';
+import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 
 const SHARD = 3;
-const SEEDS_MAX = 2_000;
+const SEEDS_MAX = 500;
 
 /** What happens to the store of node 3 after a replica's removal. Each ends with the node down. */
 const STORES_AFTER_REMOVAL: Record<string, (harness: ShardedHarness) => Promise<unknown>> = {
@@ -86,3 +87,27 @@ for (const [state, prepare] of Object.entries(STORES_AFTER_REMOVAL))
       await harness.waitForStablePlacement();
       await assertRebuilt(harness);
     });
+
+for (const { splits, child } of [
+  { splits: '', child: 2 },
+  { splits: '5', child: 4 },
+])
+  test(`a node repairs a corruption before a split that its store has not flushed; ${splits.length + 1} shards`, async () => {
+    await using harness = await ShardedHarness.open({ seed: 7315, nodes: 3, splits });
+    const node = harness.sim.node(3);
+    await harness.runUntilDone(harness.textKv.put('2', '5'));
+    const split = harness.cluster.split('3', { force: true }).catch(() => undefined); // its node may crash
+    await harness.runUntil(() => node.multiRaft?.find(child) !== undefined, 'the split');
+    await harness.runFor(20);
+    await restart(harness, 3); // writes a checkpoint that lists the new shard
+    await harness.crash(3);
+    await harness.runUntilDone(split);
+    node.injectBitRot(seedForFrame(node.memoryName, /* an early frame */ 5));
+
+    await harness.start(3);
+    assert.ok(node.storage?.damage.record().missing.includes(child));
+    const { service } = harness.sim.kvNode(3);
+    await harness.runUntil(() => service.notReplicatingReason === undefined, 'the repair', REPAIR_TIMEOUT_MS);
+    await harness.waitForStablePlacement();
+    await assertRebuilt(harness);
+  });

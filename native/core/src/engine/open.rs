@@ -180,7 +180,7 @@ fn open_locked(
         }
         reconciled => reconciled?,
     };
-    record_removed_as_missing(&store, &damage, &logs);
+    record_missing_shards(&store, &damage, &logs);
     let recovered = recover_groups(options, &wal, &store, logs, &incarnations)?;
     if recovered.iter().any(|group| group.log.damage.is_some()) {
         damage.update(|record| record.has_lost_log = true);
@@ -201,16 +201,15 @@ fn open_locked(
     Ok((opened, recovered))
 }
 
-/// Records that the store is not expected to have the state of removed replicas whose logs have
-/// reappeared, because a corruption has hit the removal itself.
+/// Records the state of a shard as missing if its log is damaged and the store lacks the shard. The
+/// replica stays stopped until its group has removed it, so the node can start without that state.
 ///
-/// `reconcile` has deleted such a log if the store has the tombstone, but a rebuilt store has none.
-/// Here the log is kept, because it may belong to a later replica. As it is marked as damaged, its
-/// replica stays stopped until its group has removed it.
-fn record_removed_as_missing(store: &Store, damage: &DamageFile, logs: &[GroupState]) {
+/// Either the corruption has destroyed a split that the store had not flushed, or it has hit the
+/// replica's removal. In the second case, `reconcile` has deleted the log, unless the store was
+/// rebuilt and so has no tombstone.
+fn record_missing_shards(store: &Store, damage: &DamageFile, logs: &[GroupState]) {
     for log in logs {
-        let has_tombstone = damage.record().tombstones.contains_key(&log.group);
-        if has_tombstone && log.damage.is_some() && is_behind(store, log) {
+        if log.group != META_GROUP && log.damage.is_some() && is_behind(store, log) {
             damage.update(|record| {
                 record.missing.insert(log.group);
                 store.mark_discarded(&record.missing);
