@@ -41,8 +41,8 @@ export class ReplicaTracker {
   readonly #node: SimulatedNode;
   readonly #observer: ReplicaObserver;
   readonly #replicas = new Map<number, TrackedReplica>();
-  /** The last removed replica of each group. Its log reappears if a corruption hits the removal. */
-  readonly #removed = new Map<number, TrackedReplica>();
+  /** The log of a removed replica can reappear after a corruption, also in place of its successor's. */
+  readonly #removed: TrackedReplica[] = [];
 
   constructor(node: SimulatedNode, observer: ReplicaObserver) {
     this.#node = node;
@@ -73,7 +73,7 @@ export class ReplicaTracker {
       replica.isRemoved = false; // any removal that had started was lost in the crash
       if (recovered.damaged !== undefined && foundBitRot) {
         replica.lostImage = replica.image;
-        replica.image = replica.lostImage.truncatedAtCorruption(recovered);
+        replica.image = this.#imageAfterCorruption(replica, recovered);
       }
       this.#observer.onRecovered?.(replica, recovered);
     }
@@ -92,6 +92,14 @@ export class ReplicaTracker {
     }
   }
 
+  /** Returns the truncated image of the replica, or of a removed predecessor that has written the recovered entries. */
+  #imageAfterCorruption(replica: TrackedReplica, recovered: GroupRecovery): DiskImage {
+    const own = replica.image.truncatedAtCorruption(recovered);
+    const predecessors = this.#removed.filter(({ group }) => group === replica.group);
+    const candidates = [own, ...predecessors.map(({ image }) => image.truncatedAtCorruption(recovered))];
+    return candidates.find(({ log }) => log.length === recovered.lastIndex) ?? own;
+  }
+
   /** Tracks a split child that the storage had not reported before the crash, or a removed replica that is back. */
   #addRecoveredChild(recovered: GroupRecovery): TrackedReplica | null {
     const { group, conf, compactedIndex: index, compactedTerm: term } = recovered;
@@ -107,11 +115,6 @@ export class ReplicaTracker {
       return restored;
     }
     const replica = this.#add(group, id, { parent: inheritedFrom(members) ?? 0, index, term });
-    const removed = this.#removed.get(group);
-    if (recovered.damaged !== undefined && removed?.id === id) {
-      replica.image = removed.image;
-      return replica;
-    }
     // The child starts with the parent's entries up to `index`. After the child's first configuration change, `parent`
     // is 0, and the entries are looked up under the child's own group id.
     replica.image.initFromSplit(this.#observer.entriesUpTo?.(inheritedFrom(members) ?? group, index, term) ?? []);
@@ -180,7 +183,7 @@ export class ReplicaTracker {
     const replica = this.#replicas.get(group);
     if (replica === undefined) return;
     replica.isRemovalDurable = true;
-    this.#removed.set(group, replica);
+    this.#removed.push(replica);
     this.#replicas.delete(group);
   }
 
