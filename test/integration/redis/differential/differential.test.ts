@@ -16,6 +16,8 @@ import { comparisonTest, sendPipeline } from './servers.js';
 /** The nightly tier raises this. */
 const PASSES = Number(process.env.ERAFT_PASSES ?? 1);
 const STEPS_PER_ROUND = 250;
+/** XREAD stops after about 512 KiB. A reply below this size must be complete. */
+const XREAD_BYTES_MIN = 400 * 1024;
 const INVALID_WORDS = ['nonsense', '1.5x', 'nan', '1-2-3'];
 const READS = ['TYPE', 'TTL', 'GET', 'HGETALL', 'LRANGE 0 -1', 'SMEMBERS', 'ZRANGE 0 -1 WITHSCORES', 'XRANGE - +'];
 
@@ -76,9 +78,18 @@ async function run(port: number, setup: RedisCommand[], steps: Step[]): Promise<
   });
 }
 
+/** Whether docs/reference/redis-commands.md explains why eraft's `reply` differs from that of Redis. */
+function isDocumentedDifference({ command }: Step, reply: Reply | undefined): boolean {
+  if (command[0] === 'XREAD') return JSON.stringify(reply).length > XREAD_BYTES_MIN;
+  const hasWordAfterConsumer = command[0] === 'XPENDING' && command[3] !== 'IDLE' && command.length > 7;
+  return hasWordAfterConsumer && reply === '-';
+}
+
 /** Describes the first difference. Later ones may only be its consequences. */
 function firstDifference(steps: Step[], actual: Reply[], expected: Reply[]): string | undefined {
-  const index = steps.findIndex((_, i) => !isDeepStrictEqual(actual[i], expected[i]));
+  const index = steps.findIndex(
+    (step, i) => !isDeepStrictEqual(actual[i], expected[i]) && !isDocumentedDifference(step, actual[i]),
+  );
   if (index < 0) return undefined;
   const print = (value: unknown): string => JSON.stringify(value).replace(/x{9,}/g, '…').replaceAll('"', '');
   const [ours, theirs] = [print(actual[index]), print(expected[index])];
