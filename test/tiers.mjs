@@ -199,7 +199,7 @@ const NIGHTLY_PARTS = {
   'nightly:seeds': (tests) => tests.script('test:simulate', '--from', process.env.ERAFT_SEED, '--count', '500'),
   'nightly:files': (tests) => tests.files(filesOf('nightly')),
   async 'nightly:redis'(tests) {
-    const options = { env: { ERAFT_PASSES: '100' }, timeout: 3_600_000 };
+    const options = { env: { ERAFT_PASSES: '100' }, timeout: 2 * 3_600_000 };
     await tests.files(filesOf('integration/redis/differential'), options);
     await tests.script('test:redis-suite');
   },

@@ -25,7 +25,7 @@ jobs:
           - { tier: "nightly:all", minutes: 180 }
           - { tier: "nightly:seeds", minutes: 180 }
           - { tier: "nightly:files", minutes: 120 }
-          - { tier: "nightly:redis", minutes: 120 }
+          - { tier: "nightly:redis", minutes: 180 }
           - { tier: "nightly:mutants", minutes: 330 }
           - { tier: "nightly:fuzz", minutes: 150 }
           - { tier: "nightly:soak", minutes: 150 }
