@@ -379,7 +379,8 @@ export class SimulatedNode extends SimulatedDisk {
       (message: string, fields: Readonly<Record<string, unknown>> = {}) => {
         const text = `${this.#environment.time.now().toFixed(1)} ${level} ${message} ${JSON.stringify(fields, errorsAsMessages)}`;
         this.logLines.push(text);
-        if (fields.event === 'store-rebuilt') this.hasDamagedStore = false;
+        if (fields.event === 'store-rebuilt' && this.storeCondition.hasDiscardedSinceDamage)
+          this.hasDamagedStore = false;
         if (this.logLines.length > LOG_LINES_MAX) this.logLines.shift();
         this.#environment.observer.onLog?.(this, text, fields);
       };

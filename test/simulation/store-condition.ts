@@ -13,6 +13,7 @@ export class StoreCondition {
   phase: StorePhase = 'intact';
   /** Whether the store has injected damage. */
   hasDamagedFile = false;
+  hasDiscardedSinceDamage = false;
   #isDiscardPending = false;
 
   get isDamageKnown(): boolean {
@@ -26,11 +27,13 @@ export class StoreCondition {
 
   onDamaged(damage: StoreDamage | undefined): void {
     this.hasDamagedFile = damage !== undefined;
+    this.hasDiscardedSinceDamage = false;
     this.phase = damage === undefined ? 'intact' : damage === 'manifest' ? 'unopenable' : 'unnoticed';
   }
 
   onDiscardStarted(): void {
     this.#isDiscardPending = true;
+    this.hasDiscardedSinceDamage = true;
     this.phase = 'discarding';
   }
 
@@ -44,7 +47,8 @@ export class StoreCondition {
     if (this.#isDiscardPending) return;
     if (reason !== null) this.phase = this.phase === 'discarding' ? 'discarding' : 'confirming';
     else if (missing.length > 0) {
-      this.hasDamagedFile = false;
+      // A corrupt log can also leave a shard's state missing. The store then keeps its files.
+      if (this.hasDiscardedSinceDamage) this.hasDamagedFile = false;
       this.phase = 'rebuilding';
     } else if (this.phase !== 'unopenable') this.phase = this.hasDamagedFile ? 'unnoticed' : 'intact';
   }
