@@ -108,9 +108,14 @@ test('the prefix filter never rules out a key in a watched range after other ran
 });
 
 test('with 10,000 watched prefixes, the prefix filter rules out almost all keys between them', () => {
-  const filter = new PrefixFilter();
   const ids = Array.from({ length: 10_000 }, (_, id) => id);
-  // '0' follows '/' in ASCII, so each range holds the keys with the prefix `user/<id>/`.
-  for (const id of ids) filter.add({ first: `user/${id}/`, end: `user/${id}0` });
-  assert.ok(ids.filter((id) => mayContain(filter, `user/${id}:name`)).length < 10);
+  const falsePositives = ['user', 'team', 'item', 'cart', 'page'].map((name) => {
+    const filter = new PrefixFilter();
+    // '0' follows '/' in ASCII, so each range holds the keys with the prefix `<name>/<id>/`.
+    for (const id of ids) filter.add({ first: `${name}/${id}/`, end: `${name}/${id}0` });
+    return ids.filter((id) => mayContain(filter, `${name}/${id}:name`)).length;
+  });
+  // The hash is keyed at random, and one collision of a short prefix such as `user/12` admits 111 keys.
+  const median = falsePositives.sort((a, b) => a - b)[2] ?? assert.fail();
+  assert.ok(median < 10, `${falsePositives}`);
 });
