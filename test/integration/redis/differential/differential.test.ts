@@ -79,8 +79,12 @@ async function run(port: number, setup: RedisCommand[], steps: Step[]): Promise<
 }
 
 /** Whether docs/reference/redis-commands.md explains why eraft's `reply` differs from that of Redis. */
-function isDocumentedDifference({ command }: Step, reply: Reply | undefined): boolean {
-  if (command[0] === 'XREAD') return JSON.stringify(reply).length > XREAD_BYTES_MIN;
+function isDocumentedDifference({ command }: Step, reply: Reply | undefined, expected: Reply | undefined): boolean {
+  if (command[0] === 'XREAD') {
+    // Up to the end of the last entry, without the brackets that close the lists around it.
+    const delivered = JSON.stringify(reply).replace(/\]+$/, ']]');
+    return delivered.length > XREAD_BYTES_MIN && JSON.stringify(expected).startsWith(delivered);
+  }
   const hasWordAfterConsumer = command[0] === 'XPENDING' && command[3] !== 'IDLE' && command.length > 7;
   return hasWordAfterConsumer && reply === '-';
 }
@@ -88,7 +92,7 @@ function isDocumentedDifference({ command }: Step, reply: Reply | undefined): bo
 /** Describes the first difference. Later ones may only be its consequences. */
 function firstDifference(steps: Step[], actual: Reply[], expected: Reply[]): string | undefined {
   const index = steps.findIndex(
-    (step, i) => !isDeepStrictEqual(actual[i], expected[i]) && !isDocumentedDifference(step, actual[i]),
+    (step, i) => !isDeepStrictEqual(actual[i], expected[i]) && !isDocumentedDifference(step, actual[i], expected[i]),
   );
   if (index < 0) return undefined;
   const print = (value: unknown): string => JSON.stringify(value).replace(/x{9,}/g, '…').replaceAll('"', '');
