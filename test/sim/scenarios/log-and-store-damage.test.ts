@@ -105,7 +105,8 @@ for (const { splits, child } of [
     node.injectBitRot(seedForFrame(node.memoryName, /* an early frame */ 5));
 
     await harness.start(3);
-    assert.ok(node.storage?.damage.record().missing.includes(child));
+    assert.equal(node.storage?.recoveredGroups().find(({ group }) => group === child)?.appliedIndex, 0);
+    assert.equal(damageOf(harness, 3), undefined);
     const { service } = harness.sim.kvNode(3);
     await harness.runUntil(() => service.notReplicatingReason === undefined, 'the repair', REPAIR_TIMEOUT_MS);
     await harness.waitForStablePlacement();

@@ -119,7 +119,12 @@ fn preserving_tables(
 ) -> Result<(OpenedDir, Vec<GroupRecovery>), EngineError> {
     unlisted_tables::link_all(store_dir);
     let opened = open_dir();
-    if matches!(&opened, Ok((dir, _)) if !dir.store.damage.is_store_damaged()) {
+    let is_store_intact = opened.as_ref().is_ok_and(|(dir, groups)| {
+        // A damaged log cannot show that the store is complete.
+        !dir.store.damage.is_store_damaged()
+            && groups.iter().all(|group| group.log.damage.is_none())
+    });
+    if is_store_intact {
         unlisted_tables::remove_all(store_dir);
         return opened;
     }
@@ -166,8 +171,7 @@ fn open_locked(
         let open_wal = || open_wal(&store);
         let (wal, logs) = reconcile::open_and_reconcile(&dir, &store, options.stepped, &open_wal)?;
         // RocksDB opens an emptied directory, or a truncated manifest, as an older state.
-        let is_outdated = |log: &GroupState| log.damage.is_none() && is_behind(&store, log);
-        if options.repair && logs.iter().any(is_outdated) {
+        if options.repair && logs.iter().any(|log| lacks_needed_state(&store, log)) {
             let reason = "it ends before the log starts, so files were deleted or truncated";
             let error = StoreError::damaged_file(reason.to_owned());
             return Err(store_open_error(&files.path, error));
@@ -180,7 +184,6 @@ fn open_locked(
         }
         reconciled => reconciled?,
     };
-    record_missing_shards(&store, &damage, &logs);
     let recovered = recover_groups(options, &wal, &store, logs, &incarnations)?;
     if recovered.iter().any(|group| group.log.damage.is_some()) {
         damage.update(|record| record.has_lost_log = true);
@@ -199,23 +202,6 @@ fn open_locked(
         lock,
     };
     Ok((opened, recovered))
-}
-
-/// Records the state of a shard as missing if its log is damaged and the store lacks the shard. The
-/// replica stays stopped until its group has removed it, so the node can start without that state.
-///
-/// Either the corruption has destroyed a split that the store had not flushed, or it has hit the
-/// replica's removal. In the second case, `reconcile` has deleted the log, unless the store was
-/// rebuilt and so has no tombstone.
-fn record_missing_shards(store: &Store, damage: &DamageFile, logs: &[GroupState]) {
-    for log in logs {
-        if log.group != META_GROUP && log.damage.is_some() && is_behind(store, log) {
-            damage.update(|record| {
-                record.missing.insert(log.group);
-                store.mark_discarded(&record.missing);
-            });
-        }
-    }
 }
 
 /// Returns the state of each group, once its log matches the store.
@@ -264,9 +250,18 @@ fn open_without_store(
     Ok((store, (wal, logs)))
 }
 
-/// Returns true if the log was compacted beyond the group's state in the store.
-fn is_behind(store: &Store, log: &GroupState) -> bool {
-    store.applied(log.group).index < log.compacted_index && !store.is_discarded(log.group)
+/// Returns true if the log was compacted beyond the group's state in the store, and the node needs
+/// that state.
+///
+/// A lost replica needs no state, because it does not run before its group has removed it. Even an
+/// intact store can lack its shard, if the corruption has destroyed one of these:
+///
+/// - the entry of the split that created the shard, before the store had flushed it;
+/// - the record of the replica's removal, of which a rebuilt store has no tombstone either.
+fn lacks_needed_state(store: &Store, log: &GroupState) -> bool {
+    let is_lost_replica = log.group != META_GROUP && log.damage.is_some();
+    let is_needed = !is_lost_replica && !store.is_discarded(log.group);
+    is_needed && store.applied(log.group).index < log.compacted_index
 }
 
 fn group_from_recovery(recovered: &GroupRecovery) -> Group {
@@ -383,7 +378,7 @@ fn store_files(
 
 /// Checks that each group's index in the store lies between the log's compacted and last indexes
 /// (safety rule 4 in docs/internals/safety-rules.md). Otherwise the log or the store has been
-/// replaced.
+/// replaced. `lacks_needed_state` has the exceptions.
 fn check_log_matches_store(
     dir: &Path,
     store: &Store,
@@ -405,7 +400,7 @@ fn check_log_matches_store(
         .map(|log| {
             let (group, flushed) = (log.group, store.flushed_index(log.group));
             let applied = store.applied(group);
-            if is_behind(store, &log) {
+            if lacks_needed_state(store, &log) {
                 return Err(incomplete_dir_error(
                     dir,
                     Cause::StoreBehindLog {

@@ -128,6 +128,10 @@ fn rebuild_split_child(
     if !is_replayable(parent) && !rebuild_split_child(store, wal, logs, parent)? {
         return Ok(false);
     }
+    // If files of the store were lost, the parent's log may no longer continue its state.
+    if store.applied(parent.group).index < parent.compacted_index {
+        return Ok(false);
+    }
     // Apply the parent's entries up to the split entry, whose index is the child's compacted index.
     replay(wal, store, parent.group, child.compacted_index)?;
     Ok(is_replayable(child))

@@ -72,10 +72,11 @@ impl SplitChildren {
         for child in self.store.get().take_split_children() {
             let started = self.start_child_log(&child);
             // `child.applied` is the position of the split entry in the parent's log.
-            let is_superseded = self.store.get().applied(child.group).index > child.applied.index;
+            let is_superseded = self.store.get().applied(child.group).index > child.applied.index
+                || self.wal.compacted_index(child.group) > child.applied.index;
             match started {
                 // The WAL rejects the base as outdated, because the child has since installed a
-                // snapshot or been removed.
+                // snapshot or been removed, or because a log repair repeats an old split.
                 Err(WalError::InvalidBatch { .. }) if is_superseded => continue,
                 Err(WalError::Closed) => return Err(EngineError::closed()),
                 Err(error) => return Err(start_log_error(&child, error)),

@@ -231,6 +231,26 @@ fn a_wal_older_than_the_store_is_rejected() {
 }
 
 #[test]
+fn a_table_that_the_manifest_does_not_list_is_kept_only_if_the_log_is_corrupt() {
+    for is_corrupt in [false, true] {
+        let dir = closed_dir_with_ten_entries().in_repair_mode();
+        fs::write(dir.join("store/000002.sst"), "an unlisted table").unwrap();
+        if is_corrupt {
+            let segment = dir.join("log/0000000000000001.log");
+            let mut bytes = fs::read(&segment).unwrap();
+            let needle = key(1);
+            let offset = bytes
+                .windows(needle.len())
+                .position(|it| it == AsRef::<[u8]>::as_ref(&needle));
+            bytes[offset.unwrap()] ^= 1;
+            fs::write(segment, bytes).unwrap();
+        }
+        dir.open().close();
+        assert_eq!(dir.join("store/unlisted/000002.sst").exists(), is_corrupt);
+    }
+}
+
+#[test]
 fn a_missing_store_is_rebuilt_only_if_the_log_is_complete() {
     let dir = closed_dir_with_ten_entries();
     fs::remove_dir_all(dir.join("store")).unwrap();

@@ -242,6 +242,50 @@ fn a_child_log_without_a_matching_split_is_rejected() {
     assert_eq!(dir.open_error().code, ErrorCode::DataDamaged);
 }
 
+/// Returns engines that have yet to split, with a corrupt WAL in which the log of `group` starts
+/// after the split. They stand for nodes whose store has also lost its latest files.
+fn engines_with_damaged_log_ahead_of_store(group: u32) -> Vec<TestEngine> {
+    const COMPACTED_INDEX: u64 = FIRST_SPLIT_INDEX + 2;
+    let open_corrupted = |seed| {
+        let engine = new_dir().open();
+        let mut scenario = SplitScenario::without_flushes();
+        run_group_1_up_to(FIRST_SPLIT_INDEX - 1, &mut scenario, &engine);
+        let dir = engine.close_and_get_dir();
+        // The second call writes a checkpoint, which outlasts a corruption of earlier frames.
+        dir.forge_log_that_starts_after(COMPACTED_INDEX, group);
+        dir.forge_log_that_starts_after(COMPACTED_INDEX, group);
+        dir.corrupt_wal(seed).unwrap();
+        dir.in_repair_mode().open()
+    };
+    let is_ahead = |engine: &TestEngine| engine.compacted_index(group) == Ok(COMPACTED_INDEX);
+    let engines: Vec<_> = (1..=8).map(open_corrupted).filter(is_ahead).collect();
+    assert!(!engines.is_empty());
+    engines
+}
+
+fn is_store_damaged(engine: &TestEngine) -> bool {
+    let record: serde_json::Value = serde_json::from_str(&engine.damage_json().unwrap()).unwrap();
+    !record["reason"].is_null()
+}
+
+#[test]
+fn a_store_behind_the_damaged_log_of_the_meta_group_is_reported_as_damaged() {
+    for engine in engines_with_damaged_log_ahead_of_store(GROUP_1) {
+        assert!(is_store_damaged(&engine));
+    }
+}
+
+#[test]
+fn a_split_that_is_repeated_after_a_corruption_keeps_the_keys_of_the_child() {
+    for engine in engines_with_damaged_log_ahead_of_store(/* group */ 2) {
+        let mut scenario = SplitScenario::without_flushes();
+        run_group_1_up_to(FIRST_SPLIT_INDEX, &mut scenario, &engine);
+        let engine = engine.close_and_get_dir().open();
+        assert!(!is_store_damaged(&engine));
+        assert_eq!(engine.applied_index_for_group(2), Ok(FIRST_SPLIT_INDEX));
+    }
+}
+
 #[test]
 fn snapshots_of_split_children_can_be_installed_on_another_node() {
     let leader = new_dir().open();
