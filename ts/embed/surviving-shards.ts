@@ -57,6 +57,9 @@ export function findSurvivingShards(storage: Storage): SurvivingData {
   // `replicaOnNode` returns 0 if the shard's Raft configuration has no member on this node.
   const removedShards = localShards.filter(({ id, log }) => id !== META_GROUP && replicaOnNode(log.conf, nodeId) === 0);
   const divergedShards = localShards.filter(({ log }) => isDiverged(log.conf, replicaOnNode(log.conf, nodeId)));
+  const logsAheadOfStore = storage
+    .recoveredGroups()
+    .filter(({ appliedIndex, compactedIndex }) => appliedIndex < compactedIndex);
   const shards = localShards.map(({ id, keyRange: { first, end }, log: { lastTerm, lastIndex } }) => ({
     id,
     start: toJsonBytes(first),
@@ -68,6 +71,9 @@ export function findSurvivingShards(storage: Storage): SurvivingData {
     shards,
     problems: [
       ...findGaps(localShards).map((range) => `this node has no replica of the keys ${formatRange(range)}`),
+      ...logsAheadOfStore.map(
+        ({ group }) => `its store lacks writes to shard ${group}, whose keys are missing or outdated`,
+      ),
       ...removedShards.map(
         ({ keyRange }) =>
           `this node was removed from the shard with the keys ${formatRange(keyRange)}, so its copy may be outdated`,

@@ -234,14 +234,18 @@ test("recovery is rejected for a directory without data, and while an earlier re
     assert.ok(await Store.recover({ dir, confirm: () => true }));
   }));
 
+function corruptLog(dir: string): void {
+  const [segment = ''] = readdirSync(join(dir, 'log')).filter((name) => name.endsWith('.log'));
+  const file = openSync(join(dir, 'log', segment), 'r+');
+  // Overwrite bytes in the middle of the log, which holds about 1 MB.
+  writeSync(file, 'damaged', 300_000);
+  closeSync(file);
+}
+
 test('a corrupt log is recovered only with --force, and is unchanged until the recovery is confirmed', () =>
   withTempDir(async (dir) => {
     await createFilledStore(dir);
-    const [segment = ''] = readdirSync(join(dir, 'log')).filter((name) => name.endsWith('.log'));
-    const file = openSync(join(dir, 'log', segment), 'r+');
-    // Overwrite bytes in the middle of the log, which holds about 1 MB.
-    writeSync(file, 'damaged', 300_000);
-    closeSync(file);
+    corruptLog(dir);
     const refused = await eraft(['recover', '--dir', dir, '--yes']);
     assert.equal(refused.code, EXIT.environment);
     assertMentions(refused.stderr, 'ERAFT_DATA_DAMAGED', '--force');
@@ -256,6 +260,23 @@ test('a corrupt log is recovered only with --force, and is unchanged until the r
     const problem = lastLine(forced.stdout.split('\n\n')[0] ?? '');
     assertGolden('forced recovery of a damaged log', problem.replace(/: .*/, ': <damage>'));
     assert.equal(await countKeys(dir), 100, 'the store must still have all keys');
+  }));
+
+test('a survivor whose corrupt log names a shard that its store lacks is recovered up to the corruption', () =>
+  withTempDir(async (dir) => {
+    await createFilledStore(dir);
+    {
+      await using store = await Store.open({ dir });
+      await store.cluster.split('key-5', { force: true });
+    }
+    await countKeys(dir); // writes a checkpoint that lists the new shards
+    rmSync(join(dir, 'store'), { recursive: true });
+    corruptLog(dir);
+    await assert.rejects(Store.recover({ dir, confirm: () => true }), { code: 'ERAFT_DATA_DAMAGED' });
+    const forced = await eraft(['recover', '--dir', dir, '--yes', '--force']);
+    assert.equal(forced.code, EXIT.ok, forced.stderr);
+    assertMentions(forced.stdout, 'shard 2', 'shard 3');
+    assert.ok((await countKeys(dir)) > 0);
   }));
 
 test('a survivor that has confirmed a change to users, but lacks it in its log, needs --force', () =>

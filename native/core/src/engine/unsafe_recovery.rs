@@ -3,7 +3,8 @@
 //!
 //! SAFETY: no data that the survivor holds is lost.
 //! Claim:   for every shard with a replica on the survivor, the new state includes all entries up
-//!          to the end of its log.
+//!          to the end of its log. If a damaged log starts after the applied index, only the
+//!          applied state is kept, which the operator must accept with `--force`.
 //! Why:     the applied state is copied, and all later entries are applied on top of it, even if
 //!          they are not known to be committed. The lost quorum may have committed any of them.
 //! Tested:  tests/engine/unsafe_recovery.rs; test/integration/cli/recover.test.ts.
@@ -136,6 +137,11 @@ fn recover_shard(
     let staged =
         store.stage_shard_for_merge(merged, &shard.key_range, shard.group == META_GROUP)?;
     copy_applied_state(core, store, shard.group, &staged)?;
+    // If the entries between the state and the start of a damaged log are gone, the later ones
+    // cannot be replayed. `findSurvivingShards` has reported this to the operator.
+    if store.applied(shard.group).index < core.wal.compacted_index(shard.group) {
+        return Ok(());
+    }
     let group = core.groups.get_or_create(shard.group);
     let last_index = group.durable_index(core.wal.durable_seq());
     replay(&core.wal, store, shard.group, last_index)
