@@ -201,7 +201,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#pacer = new ProposalPacer(this.#proposals, options.nodePacer, schedule);
     this.#logTail = this.#createLogTail(recovery);
     this.#proposer = this.#createProposer();
-    this.#compactor = new LogCompactor(options, groupId, raft, this.#applier);
+    this.#compactor = new LogCompactor(options, groupId, raft, this.#applier, () => !this.damage.isIntact);
     this.#createSnapshotManager = this.#bindSnapshotTarget(init, createSnapshotManager);
 
     const pendingWrites = this.#pendingWrites;
@@ -231,6 +231,7 @@ export class Replica implements ReplicaHandle, AppendSource {
       raft: this.#raft,
       isConnected: this.#options.peers.isConnected,
       isDiverged: (id) => this.#confEntries.isDiverged(id),
+      cannotSendSnapshotTo: (id) => this.#snapshots?.cannotSendTo(id) === true,
       onStateChange: (state, hasStoppedApplying) => this.#onDataStateChange(state, hasStoppedApplying),
     });
   }
@@ -862,7 +863,7 @@ export class Replica implements ReplicaHandle, AppendSource {
       progress.isReserveLow && this.#options.shouldFallBehind(this.groupId, this.#raft, this.#isFallingBehind);
     if (!afterPause) this.#diskHealth.update(now, progress.diskFull || this.#isFallingBehind);
     if (isAdmitted) this.#raft.tick(afterPause);
-    if (this.damage.isBlockingQuorum) this.#raft.stepDown();
+    this.damage.handOverIfBlocking();
     this.changes.tick();
     this.#updateBacklog(progress.compactionBacklog);
     this.#compactor.maybeCompact(now, progress, /* isQuiescent */ false, this.#snapshots);

@@ -141,6 +141,8 @@ export interface DamageNotice {
   readonly group: number;
   /** True if the replica can still serve some keys. */
   readonly hasState: boolean;
+  /** The index of the first entry that the replica has not compacted. */
+  readonly firstIndex: number;
   /** True if the sender will not replace this replica's data, because it has committed entries that a leader lacks. */
   readonly hasConflict?: boolean | undefined;
   /** Asks the receiver for a snapshot at this index or later. */
@@ -390,6 +392,7 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
   leaseReturn: LEASE_HOLDER_FIELDS,
   damageNotice: {
     hasState: isBoolean,
+    firstIndex: isPositive,
     hasConflict: isOptional(isBoolean),
     snapshotIndexMin: isOptional(isPositive),
   },

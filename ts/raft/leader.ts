@@ -290,7 +290,10 @@ export class LeaderState {
       this.#onAcknowledged(follower, m.index);
       follower.onAppendAccepted();
     } else {
-      follower.onAppendRejected(m.prevIndex, this.#log.findConflictByTerm(m.hintIndex, m.hintTerm));
+      // For a hint in the compacted part of the log, the search returns the end of that part. The lower hint is kept,
+      // so that `next` shows which entries the follower needs. A damaged leader looks for a voter that still has them.
+      const matchHint = Math.min(m.hintIndex, this.#log.findConflictByTerm(m.hintIndex, m.hintTerm));
+      follower.onAppendRejected(m.prevIndex, matchHint);
     }
     this.#mayHaveMessages ||= !this.#needsNothing(follower) || this.#transfer.transferee !== 0;
   }

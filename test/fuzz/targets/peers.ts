@@ -105,7 +105,7 @@ const CONTROL_MESSAGES: ControlMessage[] = [
   { type: 'clock', group: 1, sentAtMonotonicMs: 2, sentAtUnixMs: 3, unixMs: 4 },
   { type: 'quiesce', group: 2, term: 1, index: 2 },
   { type: 'split', group: 2, id: 3, key: 'm' },
-  { type: 'damageNotice', group: 2, hasState: false, snapshotIndexMin: 4 },
+  { type: 'damageNotice', group: 2, hasState: false, firstIndex: 3, snapshotIndexMin: 4 },
   { type: 'damageReply', group: 2, index: 4 },
   { type: 'copyRequest', group: 2, id: 3, purpose: 'discard' },
   {

@@ -2,7 +2,9 @@
 // group has no quorum. docs/internals/replica-safety.md lists the cases.
 import assert from 'node:assert/strict';
 import { mock, test } from 'node:test';
+import { KiB } from '../../../ts/base/limits.js';
 import { META_GROUP } from '../../../ts/proto/frame.js';
+import type { StoreDamage } from '../../support/memory-disks.js';
 import { SMALL_LOG } from '../../support/scenarios/shards/small-log.js';
 import {
   dropEntries,
@@ -15,8 +17,11 @@ import {
   REPAIR_TIMEOUT_MS,
   replicaOf,
   restart,
+  staleRead,
 } from '../../support/scenarios/store-damage.js';
+import { putFrame } from '../../support/simulated/frames.js';
 import type { ShardedHarness } from '../../support/simulated/sharded-harness.js';
+import { FrameClient } from '../../support/simulated/simulation.js';
 
 /** After a split at '5', this shard has the keys 1, 2 and 3. */
 const PARENT = 2;
@@ -281,6 +286,98 @@ for (const [name, cause] of Object.entries(ENDS_BY_ITSELF))
     const { value } = await harness.runUntilDone(harness.textKv.increment('3', 1, { timeoutMs: REPAIR_TIMEOUT_MS }));
     assert.equal(value, 6);
   });
+
+const STORES = { 'partly readable': KEY_2, unreadable: 'manifest' } as const;
+
+/** The logs stay below their size limit, but a requested compaction leaves few entries. */
+const SHORT_TRAILING_LOG = { ...SMALL_LOG, limits: { trailingLogBytes: 4 * KiB } };
+
+const stopCompaction = ({ sim }: ShardedHarness, node: number) =>
+  mock.method(sim.node(node).storage?.log ?? assert.fail(), 'compact', () => undefined);
+
+/**
+ * Lets node 1 compact entries that node 2 keeps, while node 3 is down. Then starts these three nodes, the first two with
+ * damaged stores. A fourth node stays down, so that a quorum of four voters needs node 3.
+ */
+async function leaveOnlyNode3Intact(harness: ShardedHarness, node1: StoreDamage, node2: StoreDamage): Promise<void> {
+  const { sim } = harness;
+  stopCompaction(harness, 2);
+  await writeAndCompact(harness, '1', 60);
+  await harness.crash(...sim.ids.filter((id) => id !== 3));
+  sim.node(1).damageStore(node1);
+  sim.node(2).damageStore(node2);
+  // Each node notices its damage alone, so that no leader is elected meanwhile.
+  for (const id of [1, 2]) {
+    await harness.start(id);
+    staleRead(harness, id);
+    await harness.runFor(200);
+    await harness.crash(id);
+  }
+  await harness.start(1, 2, 3);
+}
+
+for (const [leaderStore, leaderDamage] of Object.entries(STORES))
+  for (const [followerStore, followerDamage] of Object.entries(STORES))
+    for (const nodes of [3, 4])
+      test(`the last intact voter of ${nodes} gets its entries from a follower; stores: leader ${leaderStore}, follower ${followerStore}`, async () => {
+        await using harness = await open(7922, { nodes, options: SHORT_TRAILING_LOG });
+        await harness.crash(3);
+        await leaveOnlyNode3Intact(harness, leaderDamage, followerDamage);
+        const { lastIndex } = replicaOf(harness, 3);
+        const hasEntries = (id: number) => replicaOf(harness, id).status().firstIndex <= lastIndex + 1;
+        assert.deepEqual([1, 2].map(hasEntries), [false, true]);
+        const follower = replicaOf(harness, 2);
+        const slowCatchUp = dropEntries(harness, 3, META_GROUP, () => follower.role === 'leader');
+        await elect(harness, 1, META_GROUP);
+
+        await harness.runUntil(() => follower.role === 'leader', 'the new leader', REPAIR_TIMEOUT_MS);
+        const { term } = follower;
+        await harness.runFor(1_000);
+        assert.equal(follower.term, term);
+        slowCatchUp.restore();
+        await harness.runUntil(() => areRebuilt(harness, [1, 2]), 'the rebuilds', REPAIR_TIMEOUT_MS);
+        assert.equal((await harness.runUntilDone(harness.textKv.increment('2'))).value, 6);
+      });
+
+test('a damaged leader stays if the longer log of a damaged follower also lacks the entries of the intact voter', async () => {
+  await using harness = await open(7923, { options: SHORT_TRAILING_LOG });
+  await harness.crash(3);
+  await writeAndCompact(harness, '1', 60);
+  await leaveOnlyNode3Intact(harness, KEY_2, 'manifest');
+  await elect(harness, 1, META_GROUP);
+  const { term } = replicaOf(harness, 1);
+  await harness.runFor(LONG_WAIT_MS);
+  assert.equal(replicaOf(harness, 1).term, term);
+  // Only a snapshot can end this state.
+  await harness.crash(1);
+  harness.sim.node(1).damageStore(undefined);
+  await harness.start(1);
+  await harness.runUntil(() => areRebuilt(harness, [2]), 'the rebuild', REPAIR_TIMEOUT_MS);
+});
+
+test('hand-overs become rare if the entries of a damaged follower do not match the log of the intact voter', async () => {
+  await using harness = await open(7924, { options: SHORT_TRAILING_LOG });
+  await harness.runUntilDone(harness.cluster.lead(3));
+  await harness.runFor(200);
+  const drops = [1, 2].map((id) => dropEntries(harness, id));
+  const { lastIndex } = replicaOf(harness, 3);
+  while (replicaOf(harness, 3).lastIndex < lastIndex + 20) {
+    new FrameClient(harness.sim).send(3, putFrame([{ key: '1', value: 'uncommitted' }]));
+    await harness.runFor(20);
+  }
+  await harness.crash(3);
+  for (const drop of drops) drop.restore();
+  await writeAndCompact(harness, '1', 10);
+  await leaveOnlyNode3Intact(harness, KEY_2, 'manifest');
+  await elect(harness, 1, META_GROUP);
+  const electionsWithin = async (ms: number) => {
+    const { term } = replicaOf(harness, 1);
+    await harness.runFor(ms);
+    return replicaOf(harness, 1).term - term;
+  };
+  assert.ok((await electionsWithin(80_000)) >= 4);
+  assert.equal(await electionsWithin(60_000), 0);
+});
 
 for (const condition of ['damaged', 'diverged'] as const)
   test(`a ${condition} leader steps down if one voter needs a snapshot, and another is connected but silent`, async () => {

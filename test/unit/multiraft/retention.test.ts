@@ -33,6 +33,7 @@ function compactionIndexFor(
     retainAfterIndex: Number.POSITIVE_INFINITY,
     logLimitFactor: 2,
     isRequested: false,
+    keepsWholeLog: false,
     ...rest,
   });
 }
@@ -40,6 +41,12 @@ function compactionIndexFor(
 test('within its limit, the log is retained for the slowest member', () => {
   assert.equal(compactionIndexFor({}), 20);
   assert.equal(compactionIndexFor({ maxLogBytes: 1_000 }), 20);
+});
+
+test('a damaged replica keeps its whole log, unless that exceeds the limit or compaction is requested', () => {
+  assert.equal(compactionIndexFor({ keepsWholeLog: true }), 0);
+  assert.equal(compactionIndexFor({ keepsWholeLog: true, maxLogBytes: 999 }), 70);
+  assert.equal(compactionIndexFor({ keepsWholeLog: true, isRequested: true }), 70);
 });
 
 test('above the limit, only the trailing part of the log is retained', () => {
@@ -107,7 +114,7 @@ test('the log that is retained for a recovering follower causes no flush, and sh
   const compactorOf = (group: number, logBytes: number) => {
     const bytesAfter = (index: number) => (Math.max(0, 100 - index) * logBytes) / 100;
     const raft = { firstIndex: 1, lastIndex: 100, compactionLimit: 0, logBytes, bytesAfter, suffixStart: () => 80 };
-    return new LogCompactor(options, group, raft as never, { applied: 100 } as never);
+    return new LogCompactor(options, group, raft as never, { applied: 100 } as never, /* isDamaged */ () => false);
   };
   const disk = { logBytes: 1_800, storeBytes: 0, diskFull: false, flushCount: 0, roomBytes: GiB, reserveBytes: 0 };
   const [recovering, other] = [compactorOf(1, 1_500), compactorOf(2, 300)];

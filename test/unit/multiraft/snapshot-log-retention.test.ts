@@ -55,6 +55,7 @@ function snapshotsToCatchUp(
       retainAfterIndex,
       logLimitFactor,
       isRequested: false,
+      keepsWholeLog: false,
     });
     log.first = Math.max(log.first, compactTo + 1);
   };

@@ -1,9 +1,11 @@
+import { type BackoffOptions, backoffMs } from '../../base/backoff.js';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import type { DamageNotice } from '../../proto/control-messages.js';
 import type { IncomingMessage } from '../../proto/peer-frames.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { Message, ReplicaId } from '../../raft/messages.js';
+import type { ProgressStatus } from '../../raft/progress.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 import type { Storage } from '../../storage/index.js';
 import { isUnhealthy } from '../disk-health.js';
@@ -13,6 +15,11 @@ import type { LogCompactorOptions } from '../log/compaction.js';
 export const NOTICE_LIFETIME_MS = 2_000;
 /** For this long after a start, an intact peer may merely not have connected yet. */
 const CONNECT_WAIT_MS = 5_000;
+/**
+ * After it has given up the leadership, a replica waits before it hands over to a damaged voter for its longer log.
+ * That log may turn out not to match the lagging follower's, and the voter then hands the leadership back each time.
+ */
+const HANDOVER_BACKOFF: BackoffOptions = { initialMs: 10_000, maxMs: 600_000 };
 /** A replica that applies nothing takes entries until the node's logs reach this multiple of their limit. */
 const BACKLOG_LIMIT_FACTOR = 2;
 /**
@@ -44,6 +51,7 @@ interface ReplicaDamageOptions {
   readonly raft: RaftNode;
   readonly isConnected: (member: ReplicaId) => boolean;
   readonly isDiverged: (member: ReplicaId) => boolean;
+  readonly cannotSendSnapshotTo: (member: ReplicaId) => boolean;
   readonly onStateChange: (state: DataState, hasStoppedApplying: boolean) => void;
 }
 
@@ -54,6 +62,8 @@ export class ReplicaDamage {
   /** Whether the replica was quarantined at the last `updateQuarantine`. */
   wasQuarantined = false;
   #wasDiverged = false;
+  #handoverCount = 0;
+  #nextHandoverAt = Number.NEGATIVE_INFINITY;
   readonly #node: NodeOptions;
   readonly #options: ReplicaDamageOptions;
   readonly #startedAt: number;
@@ -70,6 +80,7 @@ export class ReplicaDamage {
     const { state: previous, canApply: couldApply } = this;
     this.state = state;
     if (state.kind === previous.kind) return;
+    if (previous.kind === 'intact') this.#handoverCount = 0;
     if (state.kind === 'conflict') {
       const fields = { event: 'committed-entries-lost', group: this.#options.groupId, description: state.description };
       this.#node.logger.error('the leader has lost committed entries; this replica stops and keeps its data', fields);
@@ -127,17 +138,34 @@ export class ReplicaDamage {
   }
 
   /**
-   * True for a damaged or diverged leader whose quorum needs a snapshot, if an intact voter has its whole log. This
-   * leader may be unable to send the snapshot, and cannot transfer its leadership before it has committed its log.
+   * A damaged or diverged leader may be unable to send a snapshot. This ends its leadership if another voter can bring
+   * a follower up to date instead. Called on each tick.
    */
-  get isBlockingQuorum(): boolean {
+  handOverIfBlocking(): void {
+    const { raft } = this.#options;
+    if (raft.role !== 'leader' || this.isUsableSource(raft.id)) return;
+    if (this.#isBlockingQuorum) raft.stepDown();
+    else if (!this.#tryTransferToLongerLog()) return;
+    this.#nextHandoverAt = this.#node.clock.now() + backoffMs(HANDOVER_BACKOFF, this.#handoverCount++);
+  }
+
+  #tryTransferToLongerLog(): boolean {
+    const { raft } = this.#options;
+    return raft.conf.voters.some((id) => this.#shouldLeadForItsLog(id) && raft.transferLeadershipTo(id));
+  }
+
+  /**
+   * True if this leader needs to send a snapshot before it can commit, and a possible transferee has acknowledged its
+   * whole log. A leadership transfer cannot help then, because it waits until the log is committed.
+   */
+  get #isBlockingQuorum(): boolean {
     const { raft, isConnected } = this.#options;
-    if (raft.role !== 'leader' || this.isUsableSource(raft.id) || !this.#hasQuorum) return false;
+    if (!this.#hasQuorum) return false;
     const { conf } = raft;
     const takesEntries = (id: ReplicaId) =>
       id === raft.id || (isConnected(id) && raft.isCaughtUp(id) && !isUnhealthy(raft.healthOf(id)));
     const mayLead = (id: ReplicaId) =>
-      takesEntries(id) && this.isUsableSource(id) && raft.hasAcknowledged(id, raft.lastIndex);
+      id !== raft.id && takesEntries(id) && this.mayBeTransferee(id) && raft.hasAcknowledged(id, raft.lastIndex);
     return (
       conf.voteResult(takesEntries) !== 'won' &&
       conf.allVoters.some((id) => isConnected(id) && raft.needsSnapshot(id)) &&
@@ -145,16 +173,49 @@ export class ReplicaDamage {
     );
   }
 
-  /** A damaged member may take over the leadership only if it has a state and this replica has none. */
+  /**
+   * A damaged member may take over the leadership if it has entries that an intact follower needs. It also may if it
+   * has a state and this replica has none, unless an intact follower could then no longer catch up.
+   */
   mayBeTransferee(member: ReplicaId): boolean {
+    if (this.#options.isDiverged(member)) return false;
     const notice = this.noticeOf(member);
-    return !this.#options.isDiverged(member) && (notice === undefined || (notice.hasState && !this.hasUsableState));
+    if (notice === undefined || this.#shouldLeadForItsLog(member)) return true;
+    // A follower whose position is still unknown counts too, because its `match` is zero.
+    const wouldNeedSnapshot = ({ state, match }: ProgressStatus) =>
+      state !== 'snapshot' && match + 1 < notice.firstIndex;
+    return notice.hasState && !this.hasUsableState && !this.#intactFollowers.some(wouldNeedSnapshot);
+  }
+
+  /**
+   * Returns whether a damaged member should lead, because it still has entries that an intact follower needs. This
+   * leader has compacted them and cannot send a snapshot instead, and no intact voter can lead. That follower may have
+   * the last intact copy, which can rebuild the others only after it has caught up.
+   */
+  #shouldLeadForItsLog(member: ReplicaId): boolean {
+    const { raft, cannotSendSnapshotTo } = this.#options;
+    const notice = this.noticeOf(member);
+    if (notice === undefined || this.isUsableSource(raft.id)) return false;
+    if (this.#node.clock.now() < this.#nextHandoverAt) return false;
+    const intact = this.#intactFollowers;
+    if (intact.some(({ id, state }) => raft.conf.voters.includes(id) && state !== 'snapshot')) return false;
+    // `match` stays zero for a follower that has only rejected appends, but `next` shows where its log ends.
+    const isOnlyInMembersLog = (index: number) => notice.firstIndex <= index && index < raft.firstIndex;
+    return intact.some(({ id, next }) => isOnlyInMembersLog(next) && cannotSendSnapshotTo(id));
+  }
+
+  /** On a damaged or diverged leader, the progress of the intact voters and learners that are able to take entries. */
+  get #intactFollowers(): readonly ProgressStatus[] {
+    const { raft, isConnected } = this.#options;
+    const takesEntries = ({ id, active }: ProgressStatus) =>
+      active && isConnected(id) && !isUnhealthy(raft.healthOf(id));
+    return raft.progress().filter((member) => this.isUsableSource(member.id) && takesEntries(member));
   }
 
   get #hasIntactVoter(): boolean {
     const { raft, isConnected } = this.#options;
     return raft.conf.voters.some(
-      (id) => id !== raft.id && isConnected(id) && this.mayBeTransferee(id) && !raft.needsSnapshot(id),
+      (id) => id !== raft.id && isConnected(id) && this.isUsableSource(id) && !raft.needsSnapshot(id),
     );
   }
 

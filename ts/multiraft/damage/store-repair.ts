@@ -254,10 +254,11 @@ export class StoreRepair {
       const { damage, groupId: group } = replica;
       if (damage.isIntact && !isDiscardPlanned) continue;
       const source = this.#snapshotSource(replica);
+      const { firstIndex } = replica.status();
       const hasConflict = damage.hasConflict || (isDiscardPlanned && this.#hasConflicts) || undefined;
       for (const node of this.#peersOf(replica)) {
         const snapshotIndexMin = node === source ? damage.snapshotIndexMin : undefined;
-        const notice = { group, hasState: damage.hasUsableState, hasConflict, snapshotIndexMin };
+        const notice = { group, hasState: damage.hasUsableState, firstIndex, hasConflict, snapshotIndexMin };
         controlMessages.send(node, { type: 'damageNotice', ...notice });
       }
     }

@@ -43,6 +43,7 @@ export class LogCompactor {
   readonly #groupId: number;
   readonly #raft: RaftNode;
   readonly #applier: Applier;
+  readonly #isDamaged: () => boolean;
   #requestedIndex = 0; // The applied index at the last call of `request`, or zero if no request is pending.
   /** The size of this replica's log, as last added to the node's totals in `logUsage`. */
   #bytes = 0;
@@ -53,11 +54,18 @@ export class LogCompactor {
   #lastCheckAt = Number.NEGATIVE_INFINITY;
   #lastFlushCount = -1; // the store's flush count at the last check
 
-  constructor(options: LogCompactorOptions, groupId: number, raft: RaftNode, applier: Applier) {
+  constructor(
+    options: LogCompactorOptions,
+    groupId: number,
+    raft: RaftNode,
+    applier: Applier,
+    isDamaged: () => boolean,
+  ) {
     this.#options = options;
     this.#groupId = groupId;
     this.#raft = raft;
     this.#applier = applier;
+    this.#isDamaged = isDamaged;
     options.logUsage.groupCount += 1;
   }
 
@@ -103,6 +111,7 @@ export class LogCompactor {
       retainAfterIndex,
       logLimitFactor: factor,
       isRequested,
+      keepsWholeLog: this.#isDamaged() && !diskFull,
     });
     invariant(target <= flushedIndex, 'only flushed entries may be compacted: target, flushed', target, flushedIndex);
     // `compact` wakes a background thread, so a quiescent replica calls it only if the target has advanced.

@@ -56,6 +56,11 @@ export interface RetentionInput {
   readonly logLimitFactor: number;
   /** True if compaction was requested explicitly. */
   readonly isRequested: boolean;
+  /**
+   * True if the log is to be kept until it exceeds its limit. `raft.compactionLimit` disregards members that need a
+   * snapshot, but a damaged replica may be unable to send one, and such a member may have the last intact copy.
+   */
+  readonly keepsWholeLog: boolean;
 }
 
 /**
@@ -80,6 +85,7 @@ export function compactionIndex({
   retainAfterIndex,
   logLimitFactor,
   isRequested,
+  keepsWholeLog,
 }: RetentionInput): number {
   const { maxLogBytes, trailingLogBytes } = limits;
   let target = raft.compactionLimit;
@@ -87,7 +93,7 @@ export function compactionIndex({
     // Keep at most half of the limit, so that the next compaction is not due immediately.
     const bytesToKeep = Math.min(trailingLogBytes, Math.floor(maxLogBytes / 2));
     target = Math.max(target, raft.suffixStart(groupShare(bytesToKeep, raft.logBytes, total.bytes, total.groupCount)));
-  }
+  } else if (keepsWholeLog) return 0;
   if (total.bytes <= logLimitFactor * maxLogBytes) target = Math.min(target, retainAfterIndex);
   return Math.min(target, flushedIndex);
 }

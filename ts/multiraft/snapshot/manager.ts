@@ -99,6 +99,10 @@ export class SnapshotManager {
     return (this.#receiver.indexWithoutSpace ?? 0) > this.#target.raft.commit;
   }
 
+  cannotSendTo(member: ReplicaId): boolean {
+    return this.#sender.cannotSendTo(member);
+  }
+
   sendTo(follower: ReplicaId): void {
     this.#sender.enqueue(follower);
   }

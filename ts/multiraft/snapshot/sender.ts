@@ -158,6 +158,12 @@ export class SnapshotSender {
     return this.#transfers.has(member);
   }
 
+  /** Returns whether a transfer to the member has just failed, or this replica has no state that it could send. */
+  cannotSendTo(member: ReplicaId): boolean {
+    const { applier, isQuarantined } = this.#options;
+    return this.#retries.has(member) || isQuarantined() || applier.applied < this.#snapshotIndexMin(member);
+  }
+
   /** Queues a transfer to a follower. If there is one already, its snapshot is offered again. */
   enqueue(to: ReplicaId): void {
     const previous = this.#transfers.get(to);
