@@ -1,6 +1,6 @@
 // Waits for a change of the cluster that may take a long time, such as moving a shard, and shows its progress.
 import { EraftError, reworded } from '../base/errors.js';
-import type { Configuration } from '../client/admin/cluster.js';
+import type { ShardLayout } from '../client/admin/cluster.js';
 import type { Client } from '../client/client.js';
 import { type ClientFlags, withClient } from './commands/client-options.js';
 import { type Io, write } from './io.js';
@@ -62,12 +62,12 @@ async function withProgress<R>(client: Client, io: Io, work: Promise<R>): Promis
 }
 
 /** A shard is moving while it has learners: they are its new replicas, which are still receiving the data. */
-function describeMoves({ shards }: Configuration): readonly string[] {
+function describeMoves({ shards }: ShardLayout): readonly string[] {
   const moving = shards.filter(({ learners }) => learners.length > 0);
   return moving.map(({ id, learners }) => `shard ${id} to node ${learners.join(', ')}`);
 }
 
-function describeProgress(configuration: Configuration): string {
-  const moves = describeMoves(configuration);
+function describeProgress(layout: ShardLayout): string {
+  const moves = describeMoves(layout);
   return moves.length === 0 ? 'waiting for the cluster' : `moving ${moves.join('; ')}`;
 }

@@ -19,7 +19,6 @@ export type {
   ChangeOptions,
   Cluster,
   ClusterEvent,
-  Configuration,
   Decommission,
   EventFilter,
   LeadOptions,
@@ -28,6 +27,7 @@ export type {
   ReplicaCheck,
   ShardCheck,
   ShardInfo,
+  ShardLayout,
   ShardOrigin,
   SplitLimits,
 } from './admin/cluster.js';

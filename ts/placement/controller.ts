@@ -1,7 +1,7 @@
 import type { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import type { ControlMessage, LoadReport } from '../proto/control-messages.js';
-import type { PlacementRequest, WireConfiguration } from '../proto/placement.js';
+import type { PlacementRequest, WireShardLayout } from '../proto/placement.js';
 import { LayoutHistory } from './layout-history.js';
 import { LeaderLoadBalancer } from './leader-load.js';
 import { MoveScheduler } from './move-scheduler.js';
@@ -80,7 +80,7 @@ export class PlacementController {
     return this.#view.replicationFactor;
   }
 
-  get currentLayout(): WireConfiguration {
+  get currentLayout(): WireShardLayout {
     return this.#view.currentLayout;
   }
 

@@ -1,5 +1,5 @@
 import type { Logger } from '../base/logger.js';
-import type { WireConfiguration, WireShardInfo } from '../proto/placement.js';
+import type { WireShardInfo, WireShardLayout } from '../proto/placement.js';
 import type { SystemCommand } from '../proto/system-frames.js';
 import { type SystemKeys, zeroPad } from './system-keys.js';
 
@@ -25,8 +25,7 @@ interface ShardVersions {
 }
 
 /**
- * The numbered history of the cluster's shard layouts. A layout lists the range and nodes of every shard; the API calls
- * it a `WireConfiguration`.
+ * The numbered history of the cluster's shard layouts. A layout lists the range and nodes of every shard.
  *
  * The history is stored in system keys. Each layout has one empty key under `LAYOUT_PREFIX` that claims its number, and
  * one key under `SHARD_PREFIX` for each shard that changed in it.
@@ -61,7 +60,7 @@ export class LayoutHistory {
   }
 
   /** Returns the layout with this number, or null if it does not exist or is no longer retained. */
-  async read(layoutNumber: number): Promise<WireConfiguration | null> {
+  async read(layoutNumber: number): Promise<WireShardLayout | null> {
     if (layoutNumber < 1 || layoutNumber > this.#latestNumber || layoutNumber <= this.#latestNumber - LAYOUTS_KEPT)
       return null;
     const jsonByShard = new Map<number, string>();
@@ -109,7 +108,7 @@ export class LayoutHistory {
 
   /** Logs how a shard differs from its version in `#shards`. A line with an `event` also enters the event log. */
   #logChange({ shard, nodes, learners, origin }: WireShardInfo): void {
-    const fields = { configuration: this.#latestNumber, shard, nodes, learners };
+    const fields = { layout: this.#latestNumber, shard, nodes, learners };
     const previous = this.#shards.get(shard);
     if (previous === undefined) {
       this.#logger?.info('a split created a shard', { ...fields, event: 'shard-split', ...origin });

@@ -7,7 +7,7 @@ import {
   areSameNodes,
   DEFAULT_REPLICATION_FACTOR,
   type PlacementRequest,
-  type WireConfiguration,
+  type WireShardLayout,
 } from '../proto/placement.js';
 import { effectiveSplitLimits } from '../proto/splitting.js';
 import { GROUP_COUNTER_KEY } from '../proto/system-frames.js';
@@ -18,7 +18,7 @@ import type { SystemKeys } from './system-keys.js';
 import { assertMoveKeepsTolerance, assertToleranceKept, assertUnpinningKeepsTolerance } from './tolerance-check.js';
 import type { PlacementView, PlacementViewDeps } from './view.js';
 
-export type RequestCallback = (outcome: EraftError | WireConfiguration) => void;
+export type RequestCallback = (outcome: EraftError | WireShardLayout) => void;
 
 const PENDING_REQUESTS_MAX = 256;
 
@@ -136,7 +136,7 @@ export class PlacementRequests {
   async #processRequest(pending: PendingRequest): Promise<void> {
     const { request, isCallerWaiting, done } = pending;
     if (!this.#queue.has(pending)) return;
-    let outcome: EraftError | WireConfiguration | null = null;
+    let outcome: EraftError | WireShardLayout | null = null;
     try {
       const isAbandoned = !isCallerWaiting();
       const isOperatorChange = request.type !== 'shards' && request.type !== 'autoSplit';
@@ -159,7 +159,7 @@ export class PlacementRequests {
    *
    * @throws {@link EraftError} if the request cannot succeed.
    */
-  async #tryComplete(pending: PendingRequest): Promise<WireConfiguration | null> {
+  async #tryComplete(pending: PendingRequest): Promise<WireShardLayout | null> {
     const { request } = pending;
     // A `shards` request fetches the current layout, or the earlier layout with the number `at`.
     if (request.type !== 'shards' || request.at === undefined) {
@@ -171,7 +171,7 @@ export class PlacementRequests {
     }
     const found = this.#deps.isSharded() ? await this.#deps.history.read(request.at) : null;
     if (found !== null) return found;
-    throw new EraftError('ERAFT_BAD_REQUEST', `configuration ${request.at} does not exist or is no longer retained`);
+    throw new EraftError('ERAFT_BAD_REQUEST', `shard layout ${request.at} does not exist or is no longer retained`);
   }
 
   /** Performs the next step of a request. Returns true once the request has taken effect. */

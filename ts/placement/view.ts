@@ -1,7 +1,7 @@
 import { GiB } from '../base/limits.js';
 import type { ShardDescriptor } from '../proto/control-messages.js';
 import { confStateOf, type GroupConf } from '../proto/group-conf.js';
-import { DEFAULT_REPLICATION_FACTOR, type WireConfiguration, type WireShardInfo } from '../proto/placement.js';
+import { DEFAULT_REPLICATION_FACTOR, type WireShardInfo, type WireShardLayout } from '../proto/placement.js';
 import { effectiveSplitLimits } from '../proto/splitting.js';
 import type { LayoutHistory } from './layout-history.js';
 import type { PlacementOverrides } from './overrides.js';
@@ -56,7 +56,7 @@ export class PlacementView {
     return size === null ? SMALL_SHARD_BYTES_DEFAULT : size * SMALL_SHARD_FRACTION;
   }
 
-  get currentLayout(): WireConfiguration {
+  get currentLayout(): WireShardLayout {
     const { shards } = this.#deps.shardMap;
     const infos = shards.map((descriptor, i) => this.#toShardInfo(descriptor, shards[i + 1]?.start ?? ''));
     return { number: this.#deps.history.latestNumber, shards: infos };

@@ -53,7 +53,7 @@ export const FRAME = {
   compactReply: 137, // CompactReply
   membersReply: 138, // JsonBody
   shardMap: 139, // ShardMap
-  configuration: 140, // JsonBody
+  shardLayout: 140, // JsonBody
   changes: 141, // ChangePage
   usersReply: 142, // JsonBody
   crossShardSnapshotReply: 143, // JsonBody

@@ -44,7 +44,7 @@ export function readForce({ force }: Readonly<Record<string, unknown>>): Forceab
  * A request to the placement controller. Every request is idempotent, so it can be retried. Keys are base64-encoded.
  */
 export type PlacementRequest =
-  /** Returns the current shard layout, or the earlier one whose `WireConfiguration.number` is `at`. */
+  /** Returns the current shard layout, or the earlier one whose `WireShardLayout.number` is `at`. */
   | { readonly type: 'shards'; readonly at?: number | undefined }
   /** Splits a shard so that a new shard starts at `key`. */
   | ({ readonly type: 'split'; readonly key: string } & Forceable)
@@ -82,8 +82,8 @@ export interface WireShardInfo {
   readonly origin?: ShardOrigin | undefined;
 }
 
-/** One version of the layout of all shards (not a Raft configuration). Every change increments `number`. */
-export interface WireConfiguration {
+/** One version of the layout of all shards. Every change increments `number`. */
+export interface WireShardLayout {
   readonly number: number;
   /** Sorted by `start`. */
   readonly shards: readonly WireShardInfo[];
@@ -109,7 +109,7 @@ const isShard = hasFields({
   wantedLeader: isOptional(isNonNegativeInteger),
   origin: isOptional(isOrigin),
 });
-const isConfiguration = hasFields({ number: isNonNegativeInteger, shards: isListOf(isShard) });
+const isShardLayout = hasFields({ number: isNonNegativeInteger, shards: isListOf(isShard) });
 
 /** Encodes a whole request frame. */
 export function encodePlacementRequest(request: PlacementRequest): Uint8Array {
@@ -117,8 +117,8 @@ export function encodePlacementRequest(request: PlacementRequest): Uint8Array {
 }
 
 /** Encodes a whole reply frame. */
-export function encodeConfiguration(configuration: WireConfiguration, group: number, requestId: number): Uint8Array {
-  return encodeJson(configuration, FRAME.configuration, group, requestId);
+export function encodeShardLayout(layout: WireShardLayout, group: number, requestId: number): Uint8Array {
+  return encodeJson(layout, FRAME.shardLayout, group, requestId);
 }
 
 /** @throws ERAFT_BAD_REQUEST */
@@ -168,10 +168,10 @@ export function decodePlacementRequest(body: Uint8Array): PlacementRequest {
 }
 
 /** @throws ERAFT_BAD_REQUEST */
-export function decodeConfiguration(body: Uint8Array): WireConfiguration {
-  const configuration = decodeJson(body, JSON_BYTES_MAX) as WireConfiguration;
-  if (isConfiguration(configuration)) return configuration;
-  throw malformed('invalid shard configuration');
+export function decodeShardLayout(body: Uint8Array): WireShardLayout {
+  const layout = decodeJson(body, JSON_BYTES_MAX) as WireShardLayout;
+  if (isShardLayout(layout)) return layout;
+  throw malformed('invalid shard layout');
 }
 
 /** Returns whether both lists have the same nodes, in any order. */

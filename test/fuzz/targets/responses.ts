@@ -9,7 +9,7 @@ import { decodePositionReply, parsePointPositions } from '../../../ts/backup/pro
 import { decodeBackupControlReply, decodeBackupControlRequest } from '../../../ts/backup/proto/control.js';
 import { decodeBackupReply, encodeBackupReply } from '../../../ts/backup/proto/frames.js';
 import { EraftError } from '../../../ts/base/errors.js';
-import { configurationFromWire } from '../../../ts/client/admin/placement.js';
+import { layoutFromWire } from '../../../ts/client/admin/placement.js';
 import { rejectionBodyBytes, validateUpgradeResponse } from '../../../ts/client/transport/handshake.js';
 import { MessageReader, WebSocketProtocolError } from '../../../ts/client/transport/message-reader.js';
 import { encodeBundle, splitBundle } from '../../../ts/proto/bundle.js';
@@ -32,7 +32,7 @@ import { frameBody } from '../../../ts/proto/frame.js';
 import { ChangePage } from '../../../ts/proto/generated/command/change-page.js';
 import { decodeHttpError, encodeTlsRejection } from '../../../ts/proto/http-error.js';
 import { decodeMembersReply } from '../../../ts/proto/members.js';
-import { decodeConfiguration } from '../../../ts/proto/placement.js';
+import { decodeShardLayout } from '../../../ts/proto/placement.js';
 import { decodeReadResult, hasOverdueRedisKey } from '../../../ts/proto/read-batch.js';
 import { decodeResultBatch } from '../../../ts/proto/result-batch.js';
 import { decodeQueryCost, decodeQueryResult, decodeScanPage } from '../../../ts/proto/scan-frames.js';
@@ -295,8 +295,8 @@ export const RESPONSES: Target = {
     }),
     allowsUnsafeNumbers: true,
   }),
-  configuration: decoder({
-    ...jsonInTable(decodeConfiguration, {
+  'shard-layout': decoder({
+    ...jsonInTable(decodeShardLayout, {
       number: 1,
       shards: [
         {
@@ -313,7 +313,7 @@ export const RESPONSES: Target = {
         },
       ],
     }),
-    check: configurationFromWire,
+    check: layoutFromWire,
     allowsUnsafeNumbers: true,
   }),
 };

@@ -19,7 +19,7 @@ import { Supervisor } from './supervisor.js';
 const assertGolden = goldenFile(import.meta.url);
 
 interface ShardList {
-  /** The configuration number, which is the version of the shard layout. `--at` selects an earlier one. */
+  /** The version of the shard layout. `--at` selects an earlier one. */
   readonly number: number;
   readonly shards: readonly ShardStatus[];
 }
@@ -130,7 +130,7 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
     const raised = await run('cluster', 'set', 'replicas', '5');
     assert.equal(raised.code, 0, raised.stderr);
     assertMentions(firstLine(raised.stdout), 5);
-    assertGolden('configuration heading', maskNumbers(firstLine(raised.stdout)));
+    assertGolden('layout heading', maskNumbers(firstLine(raised.stdout)));
     const lowered = await run('cluster', 'set', 'replicas', '3', '--force');
     assert.equal(lowered.code, 0, lowered.stderr);
   });

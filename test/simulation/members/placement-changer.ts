@@ -5,10 +5,10 @@ import { decodeError } from '../../../ts/proto/connection-frames.js';
 import { FRAME, frameBody } from '../../../ts/proto/frame.js';
 import { encodeMembersRequest } from '../../../ts/proto/members.js';
 import {
-  decodeConfiguration,
+  decodeShardLayout,
   encodePlacementRequest,
   type PlacementRequest,
-  type WireConfiguration,
+  type WireShardLayout,
 } from '../../../ts/proto/placement.js';
 import type { SplitLimits } from '../../../ts/proto/splitting.js';
 import type { Prng } from '../../../ts/simulation/prng.js';
@@ -41,11 +41,8 @@ export interface PlacementChangerDeps {
 
 export class PlacementChanger {
   readonly #deps: PlacementChangerDeps;
-  /**
-   * The shard layout (each shard's range and nodes) from the most recent response. Its `number` is its version. Despite
-   * the type's name, it is not a Raft configuration.
-   */
-  #layout: WireConfiguration = { number: 0, shards: [] };
+  /** From the most recent response. */
+  #layout: WireShardLayout = { number: 0, shards: [] };
   /** The replica count that the cluster has last accepted. */
   #replicaCount: number | undefined;
   #inFlight = 0;
@@ -174,8 +171,8 @@ export class PlacementChanger {
       this.#inFlight--;
       // The first byte of a frame is its kind. The response is null after a timeout.
       const kind = response?.[0] ?? 0;
-      if (response !== null && kind === FRAME.configuration) {
-        this.#layout = decodeConfiguration(frameBody(response.slice()));
+      if (response !== null && kind === FRAME.shardLayout) {
+        this.#layout = decodeShardLayout(frameBody(response.slice()));
         if (request.type === 'replicas') this.#replicaCount = request.count;
       }
       const result = response !== null && kind === FRAME.error ? decodeError(frameBody(response)).code : `${kind}`;

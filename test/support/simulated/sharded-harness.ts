@@ -4,7 +4,7 @@
 // The scenarios derive from the sharding lab of MIT 6.824, in which whole groups of three servers join and leave. Here
 // single nodes do: a node joins and then receives replicas, or leaves after its replicas have moved to other nodes.
 import assert from 'node:assert/strict';
-import type { Configuration } from '../../../ts/client/admin/placement.js';
+import type { ShardLayout } from '../../../ts/client/admin/placement.js';
 import { Client, type ClientOptions } from '../../../ts/client/client.js';
 import type { KvNodeOptions } from '../../../ts/kv/kv-node.js';
 import { DEFAULT_SERVER_LIMITS, type ServerLimits } from '../../../ts/server/limits.js';
@@ -262,28 +262,22 @@ export class ShardedHarness implements AsyncDisposable {
 
   // ---- shards
 
-  /**
-   * Returns the shard configuration: the key range and the nodes of every shard. Configurations are numbered
-   * consecutively, and `at` selects an earlier one by its number.
-   */
-  fetchShards(at?: number): Promise<Configuration> {
+  /** Returns the current shard layout, or the earlier one whose number is `at`. */
+  fetchShards(at?: number): Promise<ShardLayout> {
     return this.runUntilDone(this.cluster.shards({ at }));
   }
 
-  /**
-   * Waits until every shard has `replicaCount` voters and no learners, and the shard configuration has stopped
-   * changing.
-   */
-  async waitForStablePlacement(replicaCount = REPLICATION_FACTOR): Promise<Configuration> {
+  /** Waits until every shard has `replicaCount` voters and no learners, and the shard layout has stopped changing. */
+  async waitForStablePlacement(replicaCount = REPLICATION_FACTOR): Promise<ShardLayout> {
     const end = this.sim.time.now() + LONG_TIMEOUT_MS;
     let previousNumber = 0;
     for (;;) {
-      const configuration = await this.fetchShards();
-      const { number, shards } = configuration;
+      const layout = await this.fetchShards();
+      const { number, shards } = layout;
       const isFullyReplicated = shards.every(
         ({ nodes, learners }) => nodes.length === replicaCount && learners.length === 0,
       );
-      if (isFullyReplicated && number === previousNumber) return configuration;
+      if (isFullyReplicated && number === previousNumber) return layout;
       assert.ok(this.sim.time.now() < end, `the placement did not stabilize\n${this.sim.describe()}`);
       previousNumber = number;
       await this.runFor(PLACEMENT_INTERVAL_MS);

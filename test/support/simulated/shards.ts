@@ -5,10 +5,10 @@ import type { Replica } from '../../../ts/multiraft/replica.js';
 import { decodeError } from '../../../ts/proto/connection-frames.js';
 import { FRAME, frameBody } from '../../../ts/proto/frame.js';
 import {
-  decodeConfiguration,
+  decodeShardLayout,
   encodePlacementRequest,
   type PlacementRequest,
-  type WireConfiguration,
+  type WireShardLayout,
 } from '../../../ts/proto/placement.js';
 import type { Simulation } from './simulation.js';
 
@@ -59,13 +59,13 @@ export async function requestPlacement(
   sim: Simulation,
   nodeId: number,
   request: PlacementRequest,
-): Promise<WireConfiguration> {
-  let response = null as WireConfiguration | Error | null;
+): Promise<WireShardLayout> {
+  let response = null as WireShardLayout | Error | null;
   // Stands in for a client connection. The first byte of a frame is its kind.
   const requester: Requester = {
     alive: true,
     reply: (frame) => {
-      if (frame[0] === FRAME.configuration) response = decodeConfiguration(frameBody(frame.slice()));
+      if (frame[0] === FRAME.shardLayout) response = decodeShardLayout(frameBody(frame.slice()));
       else if (frame[0] === FRAME.error) response = decodeError(frameBody(frame));
     },
   };

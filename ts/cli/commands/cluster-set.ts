@@ -12,7 +12,7 @@ import { type Io, write } from '../io.js';
 import { Argument } from '../libraries/commander.js';
 import { addClientFlags, type ChangeFlags, DEFAULT_TIMEOUT_MS, FORCE_FLAG } from './client-options.js';
 import { oddCountArgument, typedArgument } from './number-options.js';
-import { formatConfiguration } from './shard.js';
+import { formatLayout } from './shard.js';
 
 /**
  * Parses the value of a setting. The returned function applies it to the cluster, and resolves with the text to print.
@@ -50,12 +50,12 @@ const SETTINGS = {
   replicas: (value, io, force) => {
     const count = oddCountArgument('replicas', value);
     return async ({ cluster }) => {
-      const configuration = await cluster.setReplicas(count, { force });
+      const layout = await cluster.setReplicas(count, { force });
       await write(
         io.stderr,
         'eraft: shards are being rebalanced, except those that were placed manually; run eraft status to follow the progress\n',
       );
-      return formatConfiguration(configuration, /* isCurrent */ true);
+      return formatLayout(layout, /* isCurrent */ true);
     };
   },
   'split-size': splitLimitSetting('size', bytes(SPLIT_LIMITS_MIN.size), 'specify a size, such as 8GiB, or off'),

@@ -1,8 +1,8 @@
 // `eraft shard`: shows and changes the placement of shards.
 //
 // The cluster places shards automatically, unless an operator has pinned one to specific nodes.
-import type { Configuration, ShardInfo } from '../../client/admin/cluster.js';
-import { configurationJson } from '../../client/admin/placement.js';
+import type { ShardInfo, ShardLayout } from '../../client/admin/cluster.js';
+import { layoutJson } from '../../client/admin/placement.js';
 import type { Client } from '../../client/client.js';
 import { CLUSTER_CHANGE_TIMEOUT_MS, runClusterChange } from '../cluster-change.js';
 import type { CliCommand } from '../command.js';
@@ -26,22 +26,22 @@ function underReplicationWarning({ id, nodes, pinned }: ShardInfo): string[] {
   ];
 }
 
-/** @param isCurrent - False for a past configuration, which has no leader or size information. */
-export function formatConfiguration(configuration: Configuration, isCurrent: boolean): string {
-  const { number, shards } = configurationJson(configuration);
+/** @param isCurrent - False for a past layout, which has no leader or size information. */
+export function formatLayout(layout: ShardLayout, isCurrent: boolean): string {
+  const { number, shards } = layoutJson(layout);
   const count = shards.length === 1 ? '1 shard' : `${shards.length} shards`;
-  return `${[`configuration ${number}, ${count}`, ...formatShardTable(shards, isCurrent)].join('\n')}\n`;
+  return `${[`layout ${number}, ${count}`, ...formatShardTable(shards, isCurrent)].join('\n')}\n`;
 }
 
 /**
  * The implementation of a subcommand. It validates the arguments before any connection is made, and returns the
  * function that does the work.
  */
-type Subcommand = (flags: ShardFlags, args: readonly string[]) => (client: Client) => Promise<Configuration>;
+type Subcommand = (flags: ShardFlags, args: readonly string[]) => (client: Client) => Promise<ShardLayout>;
 
 const list: Subcommand = ({ at }) => {
-  const configurationNumber = at === undefined ? undefined : integerArgument('--at', at, 1);
-  return (client) => client.cluster.shards({ at: configurationNumber });
+  const layoutNumber = at === undefined ? undefined : integerArgument('--at', at, 1);
+  return (client) => client.cluster.shards({ at: layoutNumber });
 };
 
 const split: Subcommand = ({ force, ...flags }, [argument = '']) => {
@@ -72,15 +72,15 @@ export function addShardCommand(program: CliCommand): void {
   const shardCommand = program.command('shard').description('list and split shards, and control their placement');
   const addSubcommand = (usage: string, summary: string, prepare: Subcommand, timeoutMs = CLUSTER_CHANGE_TIMEOUT_MS) =>
     addClientCommand(shardCommand, usage, summary, timeoutMs).runWithArgs(async (args, flags: ShardFlags, io) => {
-      const configuration = await runClusterChange(flags, io, prepare(flags, args), timeoutMs);
-      const warnings = configuration.shards.flatMap(underReplicationWarning);
+      const layout = await runClusterChange(flags, io, prepare(flags, args), timeoutMs);
+      const warnings = layout.shards.flatMap(underReplicationWarning);
       if (warnings.length > 0) await write(io.stderr, warnings.join(''));
-      const text = formatConfiguration(configuration, /* isCurrent */ flags.at === undefined);
-      await writeResult(io, flags, configurationJson(configuration), text);
+      const text = formatLayout(layout, /* isCurrent */ flags.at === undefined);
+      await writeResult(io, flags, layoutJson(layout), text);
     });
   addSubcommand('list', 'list the nodes and the leader of each shard', list, DEFAULT_TIMEOUT_MS).option(
     '--at <number>',
-    'show the earlier shard configuration with this number',
+    'show the earlier shard layout with this number',
   );
   addSubcommand('split <key>', 'split a shard so that a new shard starts at this key', split)
     .addOption(hexKeyOption('the key'))

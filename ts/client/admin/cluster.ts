@@ -1,6 +1,5 @@
 // The `Cluster` API: administers a cluster's nodes, shards, settings, backups and consistency checks, and reads its
-// event log. In this API, a `Configuration` is the list of shards with their nodes, not a Raft configuration. A node's
-// role (voter or learner) is its role in the meta group.
+// event log. In this API, a node's role (voter or learner) is its role in the meta group.
 
 import { sendBackupControl, validateBackupOptions } from '../../backup/client.js';
 import type { BackupControlRequest } from '../../backup/proto/control.js';
@@ -35,7 +34,7 @@ import {
   type MembersRequest,
   type NodeInfo,
 } from '../../proto/members.js';
-import { decodeConfiguration, encodePlacementRequest, type PlacementRequest } from '../../proto/placement.js';
+import { decodeShardLayout, encodePlacementRequest, type PlacementRequest } from '../../proto/placement.js';
 import { READ_LEASE_MS_MAX, READ_LEASE_MS_MIN } from '../../proto/read-lease-setting.js';
 import {
   effectiveSplitLimits,
@@ -54,7 +53,7 @@ import {
 } from '../options.js';
 import { validateKey } from '../size-errors.js';
 import { checkShards, type Rebuild, rebuildReplica } from './consistency.js';
-import { type Configuration, configurationFromWire } from './placement.js';
+import { layoutFromWire, type ShardLayout } from './placement.js';
 import { type AdminRequests, awaitAdminChange } from './requests.js';
 
 export type { ReplicaCheck, ShardCheck } from '../../proto/consistency.js';
@@ -63,7 +62,7 @@ export type { Decommission } from '../../proto/group-conf.js';
 export type { NodeInfo } from '../../proto/members.js';
 export type { ShardOrigin, SplitLimits } from '../../proto/splitting.js';
 export type { Rebuild } from './consistency.js';
-export type { Configuration, ShardInfo } from './placement.js';
+export type { ShardInfo, ShardLayout } from './placement.js';
 
 /** Options for {@link Cluster.lead}. */
 export type LeadOptions = CallOptions & {
@@ -169,13 +168,13 @@ export interface Cluster {
   /**
    * Returns the shards in key order, with the nodes and the leader of each.
    *
-   * @param options.at - The number of an earlier configuration to return instead. The last 1,000 are kept.
+   * @param options.at - The number of an earlier layout to return instead. The last 1,000 are kept.
    * @throws {@link EraftError} `ERAFT_UNAVAILABLE` or `ERAFT_READ_TIMEOUT` if there is no response within `timeoutMs`.
    * @example
    * const { shards } = await client.cluster.shards();
    * for (const { id, nodes, leader } of shards) console.log(id, nodes, leader);
    */
-  shards(options?: CallOptions & { readonly at?: number | undefined }): Promise<Configuration>;
+  shards(options?: CallOptions & { readonly at?: number | undefined }): Promise<ShardLayout>;
   /**
    * Splits the shard that contains `key` in two. Shards cannot be merged again.
    *
@@ -185,12 +184,12 @@ export interface Cluster {
    * @param key - The first key of the new shard; 1 to 4,096 bytes.
    * @param options.force - Needed if the split reduces fault tolerance, as the first split of five voters does, or if
    *   it divides the keys of a job queue of BullMQ, Bull or RQ.
-   * @returns The configuration after the split.
+   * @returns The layout after the split.
    * @throws {@link EraftError} `ERAFT_KEY_EMPTY` or `ERAFT_KEY_TOO_LARGE` if the key has an invalid length.
    * @example
    * await client.cluster.split('m');
    */
-  split(key: Bytes, options?: ChangeOptions): Promise<Configuration>;
+  split(key: Bytes, options?: ChangeOptions): Promise<ShardLayout>;
   /**
    * Moves a shard to exactly the given nodes, and pins it there until `release` is called or one of the nodes is
    * removed. The shard stays available during the move.
@@ -198,34 +197,34 @@ export interface Cluster {
    * @param shard - The shard's id.
    * @param nodes - The ids of 1 to 31 nodes. With a single node, the shard is not replicated.
    * @param options.timeoutMs - Should allow for copying the shard's data.
-   * @returns The configuration after the move.
+   * @returns The layout after the move.
    * @throws {@link EraftError} `ERAFT_TIMEOUT` if the move does not finish in time (it may still complete), or
    *   `ERAFT_BAD_REQUEST` if a later `move` supersedes it.
    * @example
    * await client.cluster.move(7, [2, 4, 5], { timeoutMs: 600_000 });
    */
-  move(shard: number, nodes: readonly number[], options?: ChangeOptions): Promise<Configuration>;
+  move(shard: number, nodes: readonly number[], options?: ChangeOptions): Promise<ShardLayout>;
   /**
    * Clears the placement overrides that `move` and `lead` have set for a shard, so that the cluster chooses its nodes
    * and its leader again.
    *
    * @param shard - The shard's id.
-   * @returns The configuration after the change.
+   * @returns The layout after the change.
    * @example
    * await client.cluster.release(7);
    */
-  release(shard: number, options?: ChangeOptions): Promise<Configuration>;
+  release(shard: number, options?: ChangeOptions): Promise<ShardLayout>;
   /**
    * Sets the number of replicas per shard. Resolves when the setting is stored; replicas are added or removed
    * afterwards.
    *
    * @param count - An odd number from 1 to 31. A new cluster uses 3.
-   * @returns The current configuration.
+   * @returns The current layout.
    * @throws `RangeError` if `count` is even or out of range.
    * @example
    * await client.cluster.setReplicas(5);
    */
-  setReplicas(count: number, options?: ChangeOptions): Promise<Configuration>;
+  setReplicas(count: number, options?: ChangeOptions): Promise<ShardLayout>;
   /**
    * Sets the thresholds above which a shard splits automatically. An omitted threshold is left unchanged, and `null`
    * disables it.
@@ -428,7 +427,7 @@ export class ClusterAdmin implements Cluster {
     return await this.#sendMembersRequest('the join request', { type: 'join', ...joiningNode }, options);
   }
 
-  async shards(options?: CallOptions & { readonly at?: number | undefined }): Promise<Configuration> {
+  async shards(options?: CallOptions & { readonly at?: number | undefined }): Promise<ShardLayout> {
     validateOptionNames('shards', options, ['at', ...CALL_OPTION_NAMES]);
     const { at, ...callOptions } = options ?? {};
     return await this.#sendPlacementRequest(
@@ -438,14 +437,14 @@ export class ClusterAdmin implements Cluster {
     );
   }
 
-  async split(key: Bytes, options?: ChangeOptions): Promise<Configuration> {
+  async split(key: Bytes, options?: ChangeOptions): Promise<ShardLayout> {
     validateKey(key);
     const { force, ...callOptions } = validateChangeOptions('split', options);
     const base64Key = Buffer.from(copyBytes(key)).toString('base64');
     return await this.#changePlacement({ type: 'split', key: base64Key, force }, callOptions);
   }
 
-  async move(shard: number, nodes: readonly number[], options?: ChangeOptions): Promise<Configuration> {
+  async move(shard: number, nodes: readonly number[], options?: ChangeOptions): Promise<ShardLayout> {
     if (!Array.isArray(nodes)) throw wrongType('nodes', 'an array of node ids', nodes);
     const targetNodes = [...new Set(nodes.map((node: number) => validatePositiveInteger(node, 'node')))];
     if (targetNodes.length === 0 || targetNodes.length > VOTERS_MAX)
@@ -457,7 +456,7 @@ export class ClusterAdmin implements Cluster {
     );
   }
 
-  async release(shard: number, options?: ChangeOptions): Promise<Configuration> {
+  async release(shard: number, options?: ChangeOptions): Promise<ShardLayout> {
     const { force, ...callOptions } = validateChangeOptions('release', options);
     return await this.#changePlacement(
       { type: 'release', shard: validatePositiveInteger(shard, 'shard'), force },
@@ -465,7 +464,7 @@ export class ClusterAdmin implements Cluster {
     );
   }
 
-  async setReplicas(count: number, options?: ChangeOptions): Promise<Configuration> {
+  async setReplicas(count: number, options?: ChangeOptions): Promise<ShardLayout> {
     const { force, ...callOptions } = validateChangeOptions('setReplicas', options);
     return await this.#changePlacement({ type: 'replicas', count: validateOddCount(count), force }, callOptions);
   }
@@ -554,7 +553,7 @@ export class ClusterAdmin implements Cluster {
     return (await awaitAdminChange(this.#sendMembersRequest('the membership change', request, options), options)).nodes;
   }
 
-  async #changePlacement(request: PlacementRequest, options: CallOptions | undefined): Promise<Configuration> {
+  async #changePlacement(request: PlacementRequest, options: CallOptions | undefined): Promise<ShardLayout> {
     return await awaitAdminChange(this.#sendPlacementRequest('the placement change', request, options), options);
   }
 
@@ -573,10 +572,10 @@ export class ClusterAdmin implements Cluster {
     description: string,
     request: PlacementRequest,
     options: CallOptions | undefined,
-  ): Promise<Configuration> {
-    const decode = (body: Uint8Array): Configuration => configurationFromWire(decodeConfiguration(body));
+  ): Promise<ShardLayout> {
+    const decode = (body: Uint8Array): ShardLayout => layoutFromWire(decodeShardLayout(body));
     const frame = encodePlacementRequest(request);
-    return this.#requests.begin(options).send(description, FRAME.placement, FRAME.configuration, frame, decode);
+    return this.#requests.begin(options).send(description, FRAME.placement, FRAME.shardLayout, frame, decode);
   }
 }
 

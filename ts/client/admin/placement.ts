@@ -1,7 +1,7 @@
 // The public shard types, and their conversion from the wire format and to JSON.
 
 import { type OwnedBytes, toJsonBytes } from '../../base/bytes.js';
-import type { WireConfiguration, WireShardInfo } from '../../proto/placement.js';
+import type { WireShardInfo, WireShardLayout } from '../../proto/placement.js';
 import type { ShardOrigin } from '../../proto/splitting.js';
 import type { ShardStatus } from '../../proto/status.js';
 
@@ -34,21 +34,18 @@ export interface ShardInfo {
   readonly origin: ShardOrigin | null;
 }
 
-/**
- * The shards of a cluster and their placement; not a Raft configuration. Every change creates a new configuration with
- * the next number.
- */
-export interface Configuration {
-  /** The configuration's sequence number. Zero if the cluster has never split a shard. */
+/** The shards of a cluster and their placement. Every change creates a new layout with the next number. */
+export interface ShardLayout {
+  /** The layout's sequence number. Zero if the cluster has never split a shard. */
   readonly number: number;
   /**
-   * The shards in key order. In a past configuration, as returned by `Cluster.shards({ at })`, `leader` is always
+   * The shards in key order. In a past layout, as returned by `Cluster.shards({ at })`, `leader` is always
    * `null` and `bytes` is 0.
    */
   readonly shards: readonly ShardInfo[];
 }
 
-export function configurationFromWire({ number, shards }: WireConfiguration): Configuration {
+export function layoutFromWire({ number, shards }: WireShardLayout): ShardLayout {
   return { number, shards: shards.map(shardFromWire) };
 }
 
@@ -73,8 +70,8 @@ function decodeBase64(base64: string): OwnedBytes {
   return new Uint8Array(Buffer.from(base64, 'base64'));
 }
 
-/** Converts a configuration to the JSON that the HTTP API and the CLI print. */
-export function configurationJson({ number, shards }: Configuration): {
+/** Converts a layout to the JSON that the HTTP API and the CLI print. */
+export function layoutJson({ number, shards }: ShardLayout): {
   readonly number: number;
   readonly shards: readonly ShardStatus[];
 } {

@@ -8,7 +8,7 @@ import { FIRST_SHARD, type ShardMapCache } from '../../placement/shard-map-cache
 import { base64ToLatin1Key } from '../../placement/split-rules.js';
 import type { ControlMessage, LoadReport } from '../../proto/control-messages.js';
 import { frameBody, META_GROUP } from '../../proto/frame.js';
-import { decodePlacementRequest, encodeConfiguration, type PlacementRequest } from '../../proto/placement.js';
+import { decodePlacementRequest, encodeShardLayout, type PlacementRequest } from '../../proto/placement.js';
 import type { InternalClient } from '../internal-client.js';
 import type { NodeDeps } from '../node-deps.js';
 import { asEraftError, type PendingRequest } from '../pending-request.js';
@@ -113,7 +113,7 @@ export class PlacementHandler {
     const isWanted = (): boolean => !pending.releaseIfAbandoned();
     this.#controller.submit(request, isWanted, (outcome) => {
       // The outcome is either the resulting placement of all shards, or an error.
-      if ('shards' in outcome) pending.reply(encodeConfiguration(outcome, group, requestId));
+      if ('shards' in outcome) pending.reply(encodeShardLayout(outcome, group, requestId));
       else if (request.type === 'autoSplit')
         // A shard's leader sent this request, and its rejection is routine. `pending.fail` only sends the error,
         // whereas `reject` also counts it in the metrics.

@@ -153,7 +153,7 @@ export class ShardSplitMonitor {
     try {
       // Resolves when the controller's response, a `configuration` frame, arrives.
       const frame = encodePlacementRequest({ type: 'autoSplit', ...exceededLimit, ...keys });
-      await this.#deps.client.request(frame, FRAME.configuration, () => undefined);
+      await this.#deps.client.request(frame, FRAME.shardLayout, () => undefined);
       return undefined;
     } catch (error) {
       if (!EraftError.is(error)) throw error;

@@ -145,7 +145,7 @@ function clusterSchemas(): Fields {
       { id, start: BYTES, end: nullable(BYTES), nodes: list(id), learners: list(id), leader, bytes: integer() },
       { pinned: BOOLEAN, wanted: list(id), wantedLeader: leader },
     ),
-    Configuration: object({ number: integer(), shards: list(ref('Shard')) }),
+    ShardLayout: object({ number: integer(), shards: list(ref('Shard')) }),
     ShardCheck: object({ shard: id, outcome: STRING, diverged: list(id) }),
     CostBudgets: object({ unrestricted: integer(), restricted: integer() }),
     SplitLimits: object({ size: nullable(integer()), load: nullable(integer()) }),

@@ -405,8 +405,8 @@ function shardPaths(): Paths {
   const checks = object({ shards: list(ref('ShardCheck')) });
   const rebuild = object({ check: ref('ShardCheck') }, { archive: STRING });
   const get = operation('listShards', 'List the shards', {
-    query: { at: described(integer(1), 'The number of an earlier configuration.'), ...TIMEOUT },
-    returns: json(ref('Configuration')),
+    query: { at: described(integer(1), 'The number of an earlier layout.'), ...TIMEOUT },
+    returns: json(ref('ShardLayout')),
   });
   const post = operation('changeShards', 'Split, place, check or rebuild shards', {
     description:
@@ -414,7 +414,7 @@ function shardPaths(): Paths {
       '`limits(size?, load?)`, `check(id?)` and `rebuild(id, node, from?)`.',
     requiredQuery: { op: choice('split', 'move', 'lead', 'release', 'replicas', 'limits', 'check', 'rebuild') },
     query: { id: ID, ...KEY, node: ID, nodes, from: ID, count: ODD_COUNT, size, load, force: FORCE, ...TIMEOUT },
-    returns: json(anyOf(ref('Configuration'), ref('SplitLimits'), checks, rebuild)),
+    returns: json(anyOf(ref('ShardLayout'), ref('SplitLimits'), checks, rebuild)),
     errors: [409],
   });
   return { '/v1/cluster/shards': { get, post } };

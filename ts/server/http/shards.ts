@@ -1,8 +1,8 @@
 // /v1/cluster/shards: lists the shards with their placement, and splits or moves them.
 
 import { UINT32_MAX } from '../../base/limits.js';
-import type { Configuration } from '../../client/admin/cluster.js';
-import { configurationJson } from '../../client/admin/placement.js';
+import type { ShardLayout } from '../../client/admin/cluster.js';
+import { layoutJson } from '../../client/admin/placement.js';
 import type { CallOptions } from '../../client/key-value.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
 import { pickSplitLimits, SPLIT_LIMIT_MAX, SPLIT_LIMITS_MIN, type SplitLimits } from '../../proto/splitting.js';
@@ -12,14 +12,11 @@ import { type HttpResponse, jsonResponse } from './problem.js';
 
 const CHANGE_PARAMETERS = ['op', 'id', 'key', 'node', 'nodes', 'from', 'force', 'count', 'size', 'load', 'timeout'];
 
-/**
- * Returns the `Configuration`, which is the placement of all shards and not a Raft configuration. Its versions are
- * numbered, and the `at` parameter selects an earlier version.
- */
+/** Returns the current shard layout, or the earlier one whose number is the `at` parameter. */
 export async function listShards({ request, signal }: Exchange, { kv }: HttpContext): Promise<HttpResponse> {
   const query = new Query(request.query, ['at', 'timeout']);
   const at = query.integer('at', 1, Number.MAX_SAFE_INTEGER);
-  return configurationResponse(await kv.cluster.shards({ at, timeoutMs: explicitTimeoutMs(query), signal }));
+  return layoutResponse(await kv.cluster.shards({ at, timeoutMs: explicitTimeoutMs(query), signal }));
 }
 
 /**
@@ -44,18 +41,16 @@ export async function changeShards({ request, signal }: Exchange, { kv }: HttpCo
   const optionalId = (name: string): number | undefined => query.integer(name, 1, UINT32_MAX);
   switch (query.text('op')) {
     case 'split':
-      return configurationResponse(await cluster.split(query.required('key'), changeOptions));
+      return layoutResponse(await cluster.split(query.required('key'), changeOptions));
     case 'move':
-      return configurationResponse(await cluster.move(requiredId('id'), parseNodeIds(query), changeOptions));
+      return layoutResponse(await cluster.move(requiredId('id'), parseNodeIds(query), changeOptions));
     case 'lead':
       await cluster.lead(requiredId('node'), { ...options, shard: requiredId('id') });
-      return configurationResponse(await cluster.shards(options));
+      return layoutResponse(await cluster.shards(options));
     case 'release':
-      return configurationResponse(await cluster.release(requiredId('id'), changeOptions));
+      return layoutResponse(await cluster.release(requiredId('id'), changeOptions));
     case 'replicas':
-      return configurationResponse(
-        await cluster.setReplicas(query.requiredOddInteger('count', VOTERS_MAX), changeOptions),
-      );
+      return layoutResponse(await cluster.setReplicas(query.requiredOddInteger('count', VOTERS_MAX), changeOptions));
     case 'limits':
       return jsonResponse(200, await cluster.setSplitLimits(parseSplitLimits(query), options));
     case 'check':
@@ -69,8 +64,8 @@ export async function changeShards({ request, signal }: Exchange, { kv }: HttpCo
   }
 }
 
-function configurationResponse(configuration: Configuration): HttpResponse {
-  return jsonResponse(200, configurationJson(configuration));
+function layoutResponse(layout: ShardLayout): HttpResponse {
+  return jsonResponse(200, layoutJson(layout));
 }
 
 /**

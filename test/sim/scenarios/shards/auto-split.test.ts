@@ -66,7 +66,7 @@ async function stableShards(harness: ShardedHarness): Promise<readonly ShardInfo
   for (;;) {
     const before = await harness.fetchShards();
     await harness.runFor(1.5 * SPLIT_AFTER_MS);
-    // `number` is the version of the shard configuration, which increases with each change.
+    // `number` is the version of the shard layout, which increases with each change.
     const { number, shards } = await harness.fetchShards();
     if (number === before.number) return shards;
   }

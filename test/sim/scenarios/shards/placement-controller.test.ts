@@ -1,7 +1,7 @@
 // Tests from MIT's distributed systems course 6.824, lab 4A, whose names (`TestBasic`, `TestMulti`) start the titles:
 // shard placement as nodes join and leave, and as operators move shards. The *placement controller* balances replicas
 // and leaders across nodes, like TiKV's PD. It runs on the *meta leader*, the leader of the group that stores cluster
-// metadata. A `Configuration` is one numbered version of the shard layout. `move` and `lead` create *overrides*, which
+// metadata. A `ShardLayout` is one numbered version of the shard layout. `move` and `lead` create *overrides*, which
 // the controller obeys until `release`.
 //
 // Each character of the `splits` option is a split key. The default, `13579`, gives six shards. Each shard has three
@@ -9,7 +9,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { formatStatus } from '../../../../ts/cli/commands/status.js';
-import type { Configuration } from '../../../../ts/client/admin/placement.js';
+import type { ShardLayout } from '../../../../ts/client/admin/placement.js';
 import type { Client } from '../../../../ts/client/client.js';
 import { goldenFile } from '../../../support/golden.js';
 import { goldenErrors } from '../../../support/messages.js';
@@ -18,20 +18,20 @@ import { LONG_TIMEOUT_MS, ShardedHarness } from '../../../support/simulated/shar
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 /** Returns the nodes of each shard, keyed by shard id. */
-function nodesByShard({ shards }: Configuration): ReadonlyMap<number, readonly number[]> {
+function nodesByShard({ shards }: ShardLayout): ReadonlyMap<number, readonly number[]> {
   return new Map(shards.map(({ id, nodes }) => [id, nodes]));
 }
 
 /** Asserts that exactly `nodes` have replicas, and that their replica counts differ by at most one. */
-function assertBalanced(configuration: Configuration, nodes: readonly number[]): void {
-  const replicaNodes = [...nodesByShard(configuration).values()].flat();
+function assertBalanced(layout: ShardLayout, nodes: readonly number[]): void {
+  const replicaNodes = [...nodesByShard(layout).values()].flat();
   assert.deepEqual([...new Set(replicaNodes)].sort(), [...nodes].sort());
   const counts = nodes.map((id) => replicaNodes.filter((node) => node === id).length);
   assert.ok(Math.max(...counts) - Math.min(...counts) <= 1, `replica counts of nodes ${nodes}: ${counts}`);
 }
 
 /** Returns the node id of each replica that exists in `after` but not in `before`. */
-function newReplicaNodes(before: Configuration, after: Configuration): number[] {
+function newReplicaNodes(before: ShardLayout, after: ShardLayout): number[] {
   const previous = nodesByShard(before);
   return [...nodesByShard(after)].flatMap(([id, nodes]) => nodes.filter((node) => !previous.get(id)?.includes(node)));
 }
@@ -65,29 +65,29 @@ test('TestBasic, joins and leaves: replicas are rebalanced evenly with the minim
   );
 });
 
-test('TestBasic, historical queries: past configurations can be queried while any one node is down', async () => {
+test('TestBasic, historical queries: past layouts can be queried while any one node is down', async () => {
   await using harness = await ShardedHarness.open({ seed: 4102, nodes: 3 });
-  const configurations = [await harness.waitForStablePlacement()];
+  const layouts = [await harness.waitForStablePlacement()];
   await harness.addNode();
-  configurations.push(await harness.waitForStablePlacement());
-  const [first] = configurations[0]?.shards ?? [];
+  layouts.push(await harness.waitForStablePlacement());
+  const [first] = layouts[0]?.shards ?? [];
   assert.ok(first !== undefined);
-  configurations.push(await harness.runUntilDone(harness.cluster.move(first.id, [1, 2], { force: true })));
-  configurations.push(await harness.runUntilDone(harness.cluster.split('x')));
-  const numbers = configurations.map(({ number }) => number);
+  layouts.push(await harness.runUntilDone(harness.cluster.move(first.id, [1, 2], { force: true })));
+  layouts.push(await harness.runUntilDone(harness.cluster.split('x')));
+  const numbers = layouts.map(({ number }) => number);
   assert.deepEqual(
     numbers,
     [...new Set(numbers)].sort((a, b) => a - b),
-    'configuration numbers must increase with each change',
+    'layout numbers must increase with each change',
   );
   for (const crashedNode of [1, 2, 3, 4]) {
     await harness.crash(crashedNode);
-    for (const configuration of configurations) {
-      // A past configuration does not record leaders or sizes.
-      const shards = configuration.shards.map((shard) => ({ ...shard, leader: null, bytes: 0 }));
+    for (const layout of layouts) {
+      // A past layout does not record leaders or sizes.
+      const shards = layout.shards.map((shard) => ({ ...shard, leader: null, bytes: 0 }));
       assert.deepEqual(
-        await harness.fetchShards(configuration.number),
-        { number: configuration.number, shards },
+        await harness.fetchShards(layout.number),
+        { number: layout.number, shards },
         `while node ${crashedNode} is down`,
       );
     }
