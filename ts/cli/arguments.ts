@@ -150,21 +150,33 @@ function unknownOptionError(command: Command, text: string): UsageError {
 function takeSecondOperand(command: Command, remaining: string[], acceptsAnyText: boolean): string[] {
   const [next] = remaining;
   if (next === undefined) return [];
-  if (next === '--' && remaining.length === 2) return remaining.splice(0, 2).slice(1); // put KEY -- VALUE
+  if (next === '--' && remaining.length === 2) return [takeEscapedOperand(command, remaining)];
   if (hasFileOption(command, remaining)) return [];
   if (!acceptsAnyText && findOption(command, next) !== undefined) return [];
   return remaining.splice(0, 1);
 }
 
+/** Handles the form `put KEY -- VALUE`, unless it can also be read as the value `--` followed by an option. */
+function takeEscapedOperand(command: Command, remaining: string[]): string {
+  const [, operand = ''] = remaining.splice(0, 2);
+  if (findOption(command, operand) === undefined) return operand;
+  throw new UsageError(
+    'the value is ambiguous',
+    'it is either --, followed by an option, or the argument after --',
+    `write -- before the key: eraft ${command.name()} [options] -- KEY VALUE`,
+  );
+}
+
 /**
- * Detects the form `put KEY --file PATH`. An untrusted value cannot trigger it, because a value is a single argument,
- * while this form needs `--file` followed by a path, with only options after them.
+ * Detects the form `put KEY --file PATH`. An untrusted value cannot trigger it, because a value is followed only by
+ * options, while this form needs a path after `--file`.
  */
 function hasFileOption(command: Command, remaining: readonly string[]): boolean {
   const leftover = [...remaining];
   const options = takeOptions(command, leftover);
   const fileIndex = options.indexOf('--file');
-  return leftover.length === 0 && fileIndex >= 0 && fileIndex + 1 < options.length;
+  const path = fileIndex < 0 ? undefined : options[fileIndex + 1];
+  return leftover.length === 0 && path !== undefined && findOption(command, path) === undefined;
 }
 
 /** Removes the leading options, with their values, from `remaining` and returns them. */

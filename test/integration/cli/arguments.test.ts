@@ -38,7 +38,19 @@ test('a key that begins with a dash follows --', () => {
   assert.equal(separated('get', '--', '-k'), 'get -- -k');
   assert.equal(separated('delete', '--json', '--', '--json'), 'delete --json -- --json');
   assert.equal(separated('put', '--', '--timeout-ms=9', 'v'), 'put -- --timeout-ms=9 v');
-  assert.equal(separated('put', 'note', '--', '--json'), 'put -- note --json');
+  assert.equal(separated('put', 'note', '--', '-x'), 'put -- note -x');
+});
+
+test('no value changes the meaning of the options after it', () => {
+  const flags = program.commands.find((each) => each.name() === 'put')?.options.flatMap(({ long }) => long ?? []) ?? [];
+  assert.ok(flags.includes('--file'));
+  for (const options of [['--ttl-ms=5000'], ['--hex-key'], ['--ttl-ms', '5000'], ['--hex-key', '--json']])
+    for (const value of [...flags, '--help', '-', '--']) {
+      const separate = () => separated('put', 'k', value, ...options);
+      // This could also be the form `put KEY -- VALUE`.
+      if (value === '--' && options.length === 1) assert.throws(separate, UsageError);
+      else assert.equal(separate(), `put ${options.join(' ')} -- k ${value}`);
+    }
 });
 
 test('options are recognized before the key and after the value', () => {
