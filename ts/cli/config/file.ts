@@ -25,6 +25,8 @@ export function readConfigFile(path: string): Record<string, unknown> {
   return content;
 }
 
+const formatOf = (path: string) => (path.endsWith('.json') ? 'JSON' : 'TOML');
+
 function readTable(path: string): Record<string, unknown> {
   let text: string;
   try {
@@ -36,7 +38,7 @@ function readTable(path: string): Record<string, unknown> {
       'specify a readable file with --config',
     );
   }
-  const format = path.endsWith('.json') ? 'JSON' : 'TOML';
+  const format = formatOf(path);
   let content: unknown;
   try {
     content = format === 'JSON' ? JSON.parse(text.replace(/^\ufeff/, '')) : parseToml(text);
@@ -78,10 +80,13 @@ function checkSection(path: string, section: string, content: Record<string, unk
   if (typeof table !== 'object' || table === null) return;
   const misplaced = Object.keys(table).filter((name) => OPTION_NAMES.includes(name));
   if (misplaced.length === 0) return;
+  const names = misplaced.join(', ');
+  if (formatOf(path) === 'JSON')
+    throw new UsageError(`${names} in ${path} is part of "${section}"`, 'it is a top-level option', 'move it there');
   throw new UsageError(
-    `${misplaced.join(', ')} in ${path} is part of [${section}]`,
+    `${names} in ${path} is part of [${section}]`,
     'a TOML section extends to the next section header or to the end of the file',
-    `move ${misplaced.join(', ')} above the line [${section}]`,
+    `move ${names} above the line [${section}]`,
   );
 }
 
