@@ -2,7 +2,6 @@ import type { Clock, Random, Timer } from './clock.js';
 
 /** Caps the exponent, so that the delay stays finite however many attempts fail. */
 const DOUBLINGS_MAX = 30;
-const TIMEOUT_FACTOR_MAX = 8;
 
 export interface BackoffOptions {
   /** The first delay, before jitter is applied. */
@@ -63,31 +62,5 @@ export class Backoff {
   cancel(): void {
     this.#timer?.cancel();
     this.#timer = undefined;
-  }
-}
-
-/** Scales the timeouts of a step that each retry repeats from its start, so that a slow step eventually succeeds. */
-export class TimeoutScale {
-  /** The caller multiplies its timeout by this. */
-  factor = 1;
-
-  onTimeout(): void {
-    this.factor = Math.min(TIMEOUT_FACTOR_MAX, 2 * this.factor);
-  }
-
-  /** A step that has needed the additional time keeps it, or else every other attempt would fail. */
-  onSuccess(elapsedMs: number, unscaledTimeoutMs: number): void {
-    if (elapsedMs <= unscaledTimeoutMs) this.factor = 1;
-  }
-}
-
-/** One `TimeoutScale` for each kind of step, so that a quick kind does not reset the timeout of a slow kind. */
-export class TimeoutScales<Kind> {
-  readonly #byKind = new Map<Kind, TimeoutScale>();
-
-  of(kind: Kind): TimeoutScale {
-    const scale = this.#byKind.get(kind) ?? new TimeoutScale();
-    this.#byKind.set(kind, scale);
-    return scale;
   }
 }

@@ -1,10 +1,10 @@
 // Adds timeouts to a backup target.
 
-import { TimeoutScales } from '../../base/backoff.js';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { formatDuration } from '../../base/format.js';
 import { MiB } from '../../base/limits.js';
+import { TimeoutScales } from '../../base/timeout-scale.js';
 import { type BackupTarget, type NameRange, type StoredObject, throwIfAborted } from '../target/target.js';
 
 /** An operation fails after this long without progress. The next one of its kind then gets more time. */

@@ -5,9 +5,9 @@ import type { Readable } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
 import { types } from 'node:util';
 import type { CompletedPart, GetObjectCommandOutput, S3 } from '@aws-sdk/client-s3';
-import { TimeoutScales } from '../../base/backoff.js';
 import { EraftError } from '../../base/errors.js';
 import { MiB } from '../../base/limits.js';
+import { TimeoutScales } from '../../base/timeout-scale.js';
 import { clearTimeout, now, setImmediate, setTimeout, unixMs } from '../../base/timers.js';
 import { sortListing } from './sorted-listing.js';
 import {
