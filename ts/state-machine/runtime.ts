@@ -163,7 +163,10 @@ export class StateMachineRuntime {
     };
   }
 
-  /** Waits up to `timeoutMs` for pending calls, then rejects those that remain. Does not close the node. */
+  /**
+   * Waits up to `timeoutMs` for pending calls, rejects those that remain, and waits as long again for a running apply.
+   * Does not close the node.
+   */
   async close(timeoutMs: number): Promise<void> {
     this.#createRejection ??= (outcome) =>
       new EraftError('ERAFT_CLOSED', 'the replicated state machine is closed. Open a new one', { outcome });

@@ -126,7 +126,7 @@ export class BackupSource {
    * `LIMITS.changeLogBytesMax` if one has lost some of them. Sends one read to each shard.
    */
   async pendingChangeBytes(sincePositions: string): Promise<number> {
-    return await this.#changeLogs.bytesSince(readPositions(sincePositions).groups);
+    return await this.#changeLogs.largestGrowthSince(readPositions(sincePositions).groups);
   }
 
   async #pinAllGroups(shouldRetry: () => boolean, onShard: OnWaitingFor): Promise<PinnedGroups> {

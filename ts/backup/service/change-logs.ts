@@ -54,9 +54,10 @@ export class ChangeLogs {
   }
 
   /**
-   * Returns the most bytes that one shard's change log has gained after `since`. An unresponsive shard counts as zero.
+   * Returns the most bytes that one shard's change log has gained after `since`. An unresponsive shard counts as zero,
+   * and one that has lost changes as `LIMITS.changeLogBytesMax`.
    */
-  async bytesSince(since: readonly GroupPosition[]): Promise<number> {
+  async largestGrowthSince(since: readonly GroupPosition[]): Promise<number> {
     const positions = new Map(since.map(({ group, changeLog }) => [group, changeLog]));
     const { shards } = this.#cluster.shardMap.map;
     const sizes = await Promise.all(shards.map(({ group }) => this.#bytesAfter(group, positions.get(group) ?? 0)));

@@ -73,7 +73,7 @@ export class HostRelay {
         this.#sendState();
         this.#link.sendFrame(this.#connectionId, frame);
       },
-      // A local transport loses no single requests, and only the Store ends it.
+      // A local transport never loses individual requests, and only the Store ends it.
       onRequestsLost: () => undefined,
       onEnded: () => undefined,
     });

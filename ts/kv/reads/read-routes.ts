@@ -17,7 +17,7 @@ export interface ReadRoutes {
 export interface ReadRouteSubscriber {
   /** The previous routes must not be used once this has returned. */
   onRoutes(routes: ReadRoutes): void;
-  /** Counts the direct reads since the last call. */
+  /** Adds the direct reads since the last call to `counters`. */
   addReadCounts(counters: Counters): void;
 }
 
@@ -80,7 +80,7 @@ export class ReadRoutePublisher {
     const roleIn = (group: number) => (isNodeReadable ? this.#readableGroups.get(group) : undefined);
     const routes = {
       starts: shards.map(({ start }) => toLatin1(start)),
-      groups: shards.map(({ group }) => roleIn(group) && group),
+      groups: shards.map(({ group }) => (roleIn(group) === undefined ? undefined : group)),
       ledGroups: shards.map(({ group }) => group).filter((group) => roleIn(group) === 'leader'),
     };
     for (const subscriber of this.#subscribers) subscriber.onRoutes(routes);
