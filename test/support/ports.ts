@@ -7,7 +7,8 @@ const FIRST_PORT = 10_000;
 const PORTS_PER_RANGE = 128;
 
 let reservation: Promise<number> | undefined;
-let portsUsed = 1;
+/** Offset 0 holds the reservation. */
+let nextOffset = 1;
 
 /**
  * Returns a free port from this process's ranges, and never returns the same port twice. The ranges lie below the
@@ -15,11 +16,11 @@ let portsUsed = 1;
  */
 export async function freePort(): Promise<number> {
   for (;;) {
-    if (reservation === undefined || portsUsed === PORTS_PER_RANGE) {
+    if (reservation === undefined || nextOffset === PORTS_PER_RANGE) {
       reservation = reserveRange();
-      portsUsed = 1;
+      nextOffset = 1;
     }
-    const offset = portsUsed++;
+    const offset = nextOffset++;
     const port = (await reservation) + offset;
     const server = await tryListen(port);
     if (server === undefined) continue;
@@ -31,6 +32,7 @@ export async function freePort(): Promise<number> {
 /** Returns the first port of a range. This process listens on it until it exits, so that no other test uses the range. */
 async function reserveRange(): Promise<number> {
   const rangeCount = Math.floor((firstEphemeralPort() - FIRST_PORT) / PORTS_PER_RANGE);
+  if (rangeCount < 1) throw new Error(`net.ipv4.ip_local_port_range must start well above ${FIRST_PORT}`);
   for (let attempt = 0; attempt < rangeCount; attempt++) {
     const rangeStart = FIRST_PORT + ((process.pid + attempt) % rangeCount) * PORTS_PER_RANGE;
     const server = await tryListen(rangeStart);

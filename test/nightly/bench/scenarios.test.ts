@@ -9,7 +9,7 @@ import { canSetLimits } from '../../e2e/bench/limits.js';
 import { runBench } from '../../e2e/bench/run-bench.js';
 import { listFiles } from '../../support/sources.js';
 
-/** The other competitors would have to be compiled first. */
+/** The scenarios whose competitors need no compilation. The others run without competitors. */
 const WITH_COMPETITORS = ['valkey', 'bullmq'];
 const NEED_CGROUPS = ['cold-data', 'scale', 'thread-quota'];
 /** These leave out cases that differ only in their size, or that take several seconds each however small they are. */

@@ -1,15 +1,8 @@
-// Cross-shard transactions, with delays and faults at each step of two-phase commit. The *participant* shard locks its
-// keys and returns their values, the *read set* (prepare). The *coordinator* shard executes the transaction in its own
-// log, which produces the *write set* (decide). The participant applies the write set and unlocks the keys (resolve),
-// and the coordinator then deletes its record (forget). A participant that waits too long sends a decide command
-// itself, to request an abort.
+// Cross-shard transactions, with delays and faults at each step of two-phase commit. A participant that waits too long
+// sends a decide command itself, to request an abort.
 //
 // Each character of a string such as '17' is a key. `openDisjointShards(seed)` puts the participant, with the keys
 // below 5, on nodes 1 to 3, and the coordinator on nodes 4 to 6. It sets the keys 1, 3 and 7 to '0'.
-//
-// `delayMessages(harness, matchers, delays, times = 1)` affects the next `times` matching messages. Each is delivered
-// once per element of `delays`, after that many ms, so empty `delays` drop it. The call replaces any earlier rule, so
-// empty `matchers` restore normal delivery. It returns a function that counts the matches.
 import assert from 'node:assert/strict';
 import { buffer } from 'node:stream/consumers';
 import { test } from 'node:test';
@@ -30,6 +23,7 @@ import {
   shardOf,
   waitForNoTransactions,
 } from '../../../support/scenarios/shards/disjoint-shards.js';
+import { errorCodeOrKind } from '../../../support/simulated/frames.js';
 import { ShardedHarness } from '../../../support/simulated/sharded-harness.js';
 import { FrameClient } from '../../../support/simulated/simulation.js';
 
@@ -228,15 +222,18 @@ test('a prepare step sent by a client is rejected', async () => {
     encodeLockRequests(['1'], () => WANTS.value),
     { coordinator: 99 },
   );
-  assert.equal(new FrameClient(harness.sim).call(1, prepareFrame).kind, 'error');
+  assert.equal(errorCodeOrKind(new FrameClient(harness.sim).call(1, prepareFrame)), 'ERAFT_BAD_REQUEST');
 });
+
+/** `KIND_PAGE` in native/core/src/store/db/keys.rs. */
+const PAGE_ROW_PREFIX = '\x06';
 
 test('the pages of an unresolved write set are in a backup, and survive a split and a restart', async () => {
   await using harness = await openDisjointShards(5290);
   const redis = (command: string, ...args: string[]) => harness.runUntilDone(harness.client.redis(command, ...args));
   const backedUpPages = async () => {
     const rows = readSnapshotRows(await harness.runUntilDone(buffer(harness.client.backup())));
-    return [...rows].filter(([key]) => key.startsWith('\x06'));
+    return [...rows].filter(([key]) => key.startsWith(PAGE_ROW_PREFIX));
   };
   const elements = Array.from({ length: 40 }, (_, i) => `${i}`.padEnd(40_000));
   for (const key of '28') await redis('RPUSH', key, ...elements);
@@ -252,6 +249,6 @@ test('the pages of an unresolved write set are in a backup, and survive a split 
   await waitForNoTransactions(harness);
   assert.deepEqual(await redis('LRANGE', '2', '0', '-1'), [...elements.slice(1), ...elements.slice(0, -1)]);
   assert.deepEqual(await redis('LRANGE', '4', '0', '-1'), elements.slice(-1));
-  assert.ok(pendingPages.length >= 78);
+  assert.ok(pendingPages.length >= 2 * (elements.length - 1));
   assert.deepEqual(await backedUpPages(), pendingPages);
 });
