@@ -6,7 +6,7 @@ import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, test } from 'node:test';
 import { promisify } from 'node:util';
-import type { Worker } from 'node:worker_threads';
+import { Worker } from 'node:worker_threads';
 import { MiB } from '../../../ts/base/limits.js';
 import { createLogger } from '../../../ts/base/logger.js';
 import { HTTP_CHANNEL, type TracedRequest } from '../../../ts/base/tracing.js';
@@ -142,6 +142,22 @@ describe('a store in a worker', { timeout: 4 * TEST_TIMEOUT_MS }, () => {
       await assert.rejects(Store.open({ dir, thread: 'main' as never }), TypeError);
       await assert.rejects(store.serve({} as never), TypeError);
       await assert.rejects(store.serve({ listen: '127.0.0.1:0', server: 'uws' }), { code: 'ERAFT_CONFIG' });
+    }));
+
+  test("uWebSockets.js is also refused in a worker thread of the application's own", () =>
+    withTempDir(async (dir) => {
+      const program = `
+        const { parentPort, workerData: { url, dir } } = require('node:worker_threads');
+        import(url).then(async ({ Store }) => {
+          const store = await Store.open({ dir, thread: 'caller' });
+          const { code } = await store.serve({ listen: '127.0.0.1:0', server: 'uws' }).catch((error) => error);
+          await store.close();
+          parentPort.postMessage(code);
+        });`;
+      const url = import.meta.resolve('../../../ts/index.js');
+      const worker = new Worker(program, { eval: true, workerData: { url, dir } });
+      assert.deepEqual(await once(worker, 'message'), ['ERAFT_CONFIG']);
+      await worker.terminate();
     }));
 
   test("HTTP requests are traced on the application's thread", (t) =>

@@ -23,9 +23,6 @@ export async function openBackend(
   // The import is lazy, because node:http and ws cost megabytes of memory.
   const openWs = async (reason: string) => (await import('./ws.js')).openWsBackend(options, handlers, reason, logger);
   if (choice === 'ws') return openWs('the server option selects it');
-  // The library aborts the whole process when a worker that has loaded it is terminated. A listener thread never is.
-  if (choice === 'auto' && !isMainThread && !options.isPortShared)
-    return openWs('uWebSockets.js cannot run in a worker thread');
   try {
     return await openUws(options, handlers, logger);
   } catch (error) {
@@ -37,6 +34,9 @@ export async function openBackend(
 }
 
 async function openUws(options: BackendOptions, handlers: BackendHandlers, logger: Logger): Promise<HttpBackend> {
+  // The library aborts the whole process when a worker that has loaded it is terminated. A listener thread never is.
+  if (!isMainThread && !options.isPortShared)
+    throw new UwsUnusableError('uWebSockets.js cannot run in a worker thread');
   const uws = await loadUws();
   const { UwsBackend } = await import('./uws.js');
   const backend = new UwsBackend(uws, options, handlers, logger);
