@@ -43,8 +43,8 @@ function shardRow({ id, start, lastTerm, lastIndex }: SurvivingShard): [string, 
 }
 
 const NODE_CHOICE_HELP = `
-If several nodes survived, recover the one with the highest last term; if the terms are equal, the highest last index.
-With several shards, compare them shard by shard: only one node can be recovered, with the shards that it stores.
+If several nodes survived, recover the one with the most shards, then the highest last term, then the highest last index.
+Compare terms and indexes shard by shard. Only one node can be recovered, with the shards that it stores.
 `;
 
 const CONSEQUENCES_WARNING = `
