@@ -1,5 +1,5 @@
-// Drives the storage engine (the Rust WAL and RocksDB store) for one Raft group, without running Raft. It builds
-// *records*, the encoded log entries that hold batches of commands, and appends and applies them in order.
+// Drives the storage engine for one Raft group, without running Raft. It builds records, and appends and applies them
+// in order.
 
 import {
   BATCH_HEADER_BYTES,

@@ -1,12 +1,7 @@
 //! Tests each validation rule for client requests, and that input which passes validation is safe
 //! to apply.
 //!
-//! A client sends its commands in *batches*. To have a retried batch applied only once, the client
-//! opens a *session*, protected by a secret number. Each batch in a session has a sequence number,
-//! and *acknowledges* the last sequence number whose reply has arrived (0 by default). A key's
-//! *revision* identifies the command that last wrote it, as in etcd. An absent key has revision 0.
-//!
-//! The `parse_...` functions validate and return the contents.
+//! The `parse_...` functions validate their input and return its contents.
 
 use eraft_core::command::{
     Action, BatchError, LockRequestId, flag, kind, limits, parse_batch, parse_read, parse_scan,

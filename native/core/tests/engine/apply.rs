@@ -1,14 +1,5 @@
 //! The storage engine applies log entries once and in log order, on the calling thread or on the
-//! apply thread. An entry holds one or more *batches*, each with the commands of one client
-//! request. With `KeepResults`, the engine queues each entry's *result*, which has one reply per
-//! batch. *Revisions* number the applied commands from 1.
-//!
-//! All entries belong to one Raft group, `GROUP`. `submit_entry` only queues a WAL write, and
-//! returns its sequence number. `append_durably` also waits for the WAL, and returns the log index.
-//! No entry is applied until `start_apply_up_to` asks for it.
-//!
-//! Unless a test uses `with_threads`, the engine has no background threads, and `run_until_idle`
-//! performs the queued WAL writes and applies the entries that are queued for the apply thread.
+//! apply thread. No entry is applied until a test asks for it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

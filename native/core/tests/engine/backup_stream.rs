@@ -1,9 +1,5 @@
 //! A backup stream yields the state at the time it was opened, in the format of a Raft snapshot
 //! file. It is independent of any archive that the engine is creating.
-//!
-//! The engine has no background threads here. Each call of `step` does one unit of their work, such
-//! as one RocksDB write, and returns whether it made progress. `start_request` only queues a
-//! request, while `request_and_wait` also calls `step` until there is no work left.
 
 use eraft_core::engine::{EngineError, ErrorCode};
 use eraft_core::snapshot::snapshot_name;

@@ -1,10 +1,6 @@
 //! Cuts the power at every point of a workload. The storage engine must recover everything that it
-//! reported as durable, and its store (the state machine on RocksDB) must match a prefix of the
-//! log. The last test fills the disk instead of cutting the power.
-//!
-//! The engine has no background threads here. Each call of `step` does one unit of their work, such
-//! as one RocksDB write, and returns whether it made progress. The `submit_...` and `start_...`
-//! methods may leave work for later steps. `poll` only returns the engine's status.
+//! reported as durable, and its store must match a prefix of the log. The last test fills the disk
+//! instead of cutting the power.
 
 use std::collections::BTreeMap;
 

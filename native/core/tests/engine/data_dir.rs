@@ -1,13 +1,7 @@
-//! The data directory as a whole: directories that are missing, removed or used by another program,
-//! opening on a full disk, and detecting that the directory was replaced by an older copy.
-//!
-//! An *incarnation* is a random id for one start of a node. The directory lists all of its
-//! incarnations in a file, and the node's peers remember the latest one. A peer thus notices a
-//! *rollback* to an older copy of the directory, because that copy lacks the latest incarnation.
-//!
-//! Unless a test uses `with_threads`, the engine has no background threads. `run_until_idle` then
-//! does their work, such as writing and syncing whatever the test has submitted. The seed of a
-//! power loss selects the unsynced writes that are lost.
+//! Tests the data directory as a whole: directories that are missing, removed or used by another
+//! program, opening on a full disk, and detecting a *rollback*, which replaces the directory with
+//! an older copy. The directory lists all of its incarnations in a file, so an older copy lacks the
+//! latest one.
 
 use std::fs;
 

@@ -1,20 +1,8 @@
-//! The storage engine handles a committed entry in two stages. It *executes* the entry by computing
-//! its changes and its *result* (the replies to its commands) in memory. It later *applies* the
-//! entry by writing the changes to the store, RocksDB. They survive a crash only once RocksDB has
-//! flushed them. A request to apply an entry first executes it, if that has not happened yet.
-//! These tests cover reads between the two stages, failed writes and crashes.
+//! The storage engine first executes a committed entry, and later applies it. These tests cover
+//! reads between the two stages, failed writes and crashes.
 //!
-//! An entry holds *batches* of commands, and its result has one reply per batch. *Revisions* number
-//! the commands from 1, and `engine.revision` returns the last applied one. All entries belong to
-//! one Raft group, `GROUP`.
-//!
-//! `start_execute_up_to` and `start_apply_up_to` either finish on the calling thread, or queue the
-//! work for the background *apply thread*. Results wait for `take_entry_results`, unless they were
-//! computed for a call with `DiscardResults`.
-//!
-//! Unless a test uses `with_threads`, the engine has no background threads. Each call of `step`
-//! then does one unit of their work, such as one RocksDB write, and returns whether it made
-//! progress. `run_until_idle` calls `step` until it makes none.
+//! A request to apply an entry first executes it, if that has not happened yet. Applied changes
+//! survive a crash only once RocksDB has flushed them.
 
 use std::collections::BTreeMap;
 

@@ -1,10 +1,6 @@
 //! Log entries that take long to apply, here Lua scripts that loop until they hit a resource limit,
 //! must not delay other Raft groups. They must also cause a RocksDB flush, so that a restart does
 //! not have to replay many of them.
-//!
-//! Unless a test uses `with_threads`, the engine has no background threads. Each call of `step`
-//! then does one unit of their work, such as one RocksDB write, and returns whether it made
-//! progress. Entries belong to the Raft group `GROUP`, except in the `..._for_group` methods.
 
 use eraft_core::command::kind;
 

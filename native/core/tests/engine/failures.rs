@@ -1,12 +1,8 @@
-//! Some errors *fail* the storage engine (a node's WAL and RocksDB), which stops it until a
-//! restart: unknown entry kinds, disk errors and panics. Others only reject one request: overload
-//! and invalid input.
+//! Some errors *fail* the storage engine, which stops it until a restart: unknown entry kinds, disk
+//! errors and panics. Others only reject one request: overload and invalid input.
 //!
-//! A failed engine rejects further work with `ErrorCode::Failed`. `failure` returns the original
-//! error. `poll` returns the engine's status, which has that error as a number (its `wire_code`).
-//!
-//! Unless a test uses `with_threads`, the engine has no background threads. Queued WAL writes and
-//! applies then wait for `run_until_idle`. All entries belong to one Raft group, `GROUP`.
+//! A failed engine rejects further work with `ErrorCode::Failed`, and its status has the
+//! `wire_code` of the original error.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -1,12 +1,4 @@
 //! Several Raft groups share one storage engine. A group that is blocked must not block the others.
-//!
-//! The engine *executes* an entry by computing its changes in memory, and *applies* it by also
-//! writing them to RocksDB. Executing also queues the entry's *result*, the replies to its
-//! commands. Methods act on `GROUP`, unless they take a group, or a group's log or snapshot.
-//!
-//! The engine has no background threads here. Each call of `step` does one unit of their work, such
-//! as one RocksDB write, and returns whether it made progress. `execute` returns true if it has
-//! executed the entries at once, and false if it has left them to a later step.
 
 use crate::support::batches::{GROUP, LogBuilder};
 use crate::support::data_dirs::DataDir;

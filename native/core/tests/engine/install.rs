@@ -1,13 +1,5 @@
-//! Installing a leader's Raft snapshot on a running follower: the resulting state, and reads and
+//! Tests installing a leader's snapshot on a running follower: the resulting state, and reads and
 //! other requests during the installation.
-//!
-//! The *revision* counts the applied commands, as in etcd. The entries of `leader()` have one
-//! command each, so its revision equals its log index. `outdated_follower()` has applied a shorter
-//! log from an older term, with other keys.
-//!
-//! Unless a test uses `with_threads`, the engine has no background threads. Each call of `step`
-//! then does one unit of their work, such as one RocksDB write, and returns whether it made
-//! progress.
 
 use eraft_core::engine::{ErrorCode, GroupRecovery};
 

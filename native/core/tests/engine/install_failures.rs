@@ -1,15 +1,8 @@
-//! A leader *transfers* a Raft snapshot to a follower, which then *installs* it in place of its own
-//! state. These tests make either stage fail or wait, and check that no data is lost.
+//! A leader transfers a snapshot to a follower, which then installs it in place of its own state.
+//! These tests make either stage fail or wait, and check that no data is lost.
+//! `snapshot/receive.rs` has more tests of the transfer.
 //!
-//! Each node is only a storage engine: a WAL and a store (RocksDB). `leader()` has applied 20
-//! entries, and a follower starts with 6 other applied entries.
-//!
-//! A transfer starts with an *announcement* that describes the snapshot, and continues with the
-//! *parts*. `snapshot/receive.rs` has more tests of that stage.
-//!
-//! The engine has no background threads here. Each call of `step` does one unit of their work, such
-//! as one RocksDB write, and returns whether it made progress. `run_until_idle` and
-//! `await_response` call `step` until it makes none. `poll` only reports the engine's status.
+//! The leader has applied 20 entries, and a follower starts with 6 other applied entries.
 
 use eraft_core::engine::{Cause, ErrorCode};
 

@@ -1,10 +1,5 @@
-//! Fault injection on in-memory disks: bit rot, copies, capacity limits and power losses. Each
-//! `DataDir` is a disk of its own. It holds the WAL and the store (the state machine on RocksDB) of
-//! one storage engine, here with a single Raft group, `GROUP`.
-//!
-//! The engine has no background threads here. `step` does one unit of their queued work (WAL
-//! writes, applies and flushes), and the methods with `run` in their name do all that is possible.
-//! `poll` only returns the engine's status.
+//! Tests fault injection on in-memory disks: bit rot, copies, capacity limits and power losses.
+//! Each `DataDir` is a disk of its own.
 
 use std::collections::BTreeSet;
 

@@ -1,10 +1,4 @@
-//! Merging several shards into one, when a backup is restored and in *unsafe recovery*, which makes
-//! a new cluster from one node's data after a quorum was lost.
-//!
-//! A shard is a key range that one Raft group serves. A split moves the upper keys of a *parent*
-//! shard to a new *child* shard, whose log continues from the index of the split entry.
-//!
-//! A `LogBuilder` encodes the entries of one group, and its `index` is that of the last one.
+//! Tests merging several shards into one, when a backup is restored and in unsafe recovery.
 
 use eraft_core::engine::{BackupDefect, Cause, ErrorCode};
 

@@ -1,13 +1,9 @@
-//! Opening a storage engine, and finding one that is already open. Opening checks the options, the
-//! data directory's lock and identity file, and whether its WAL (`log/`) and its RocksDB store
+//! Tests opening a storage engine, and finding one that is already open. Opening checks the
+//! options, the data directory's lock and identity file, and whether its WAL (`log/`) and its store
 //! (`store/`) belong together.
 //!
-//! The identity file has the node id, a random directory id, and the *bootstrap id*, which all
-//! nodes of a cluster share, like etcd's initial cluster token. The file also has a mark that a
-//! node sets before its first vote. From then on, a missing WAL means that data was lost.
-//!
-//! A `DataDir` is a path and the options to open it with. Its `with_...` methods return a copy with
-//! other options.
+//! The identity file has the node id, the directory id and the bootstrap id. It also has a mark
+//! that a node sets before its first vote. From then on, a missing WAL means that data was lost.
 
 use std::collections::BTreeMap;
 use std::fs;

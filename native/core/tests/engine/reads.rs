@@ -1,11 +1,5 @@
-//! Reads, scans, log fetches and their limits. A *log fetch* reads Raft log entries from disk.
-//!
-//! The storage engine gives a read an immediate *answer*, which has data only if the keys are in
-//! memory. Reads from disk, scans and log fetches run in the background. Each of them then adds a
-//! *response* to a queue, with the id that the caller gave the request.
-//!
-//! The engine has no background threads here. Each call of `step` does one unit of their work, such
-//! as one RocksDB write, and returns whether it made progress. `run_until_idle` does all of it.
+//! Tests reads, scans, log fetches and their limits. A *log fetch* reads Raft log entries from
+//! disk.
 
 use eraft_core::engine::Output::{NeedsBytes, Written};
 use eraft_core::engine::{EngineError, ErrorCode, Output};

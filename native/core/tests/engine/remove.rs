@@ -1,16 +1,7 @@
-//! Removing the replica of one Raft group from a node. After any failure, either the whole replica
-//! or only its *tombstone* (a durable mark of the removal) remains. The other groups keep their
-//! data.
+//! Tests removing the replica of one Raft group from a node. After any failure, either the whole
+//! replica or only its tombstone remains. The other groups keep their data.
 //!
-//! The tests use `SplitScenario`, a fixed workload in which group 1 splits off group 2, and group 2
-//! splits off group 3. `SplitScenario::with_flushes` also flushes RocksDB and compacts the logs as
-//! it goes. The removed group is always group 2.
-//!
-//! A power loss is simulated in two parts. `Fault::PowerLoss` makes one file operation and all
-//! later ones fail. `cut_power` stops the engine and discards unsynced writes, chosen by a seed.
-//!
-//! The engine has no background threads here. Each call of `step` does one unit of their work, such
-//! as one RocksDB write, and returns whether it made progress.
+//! The removed group is always group 2 of `SplitScenario`.
 
 use std::collections::BTreeMap;
 

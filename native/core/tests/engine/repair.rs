@@ -1,15 +1,11 @@
 //! Tests the repair of a corrupted WAL, which has two stages:
 //!
 //! 1. The storage engine opens in *repair mode*. It truncates the log at the damage, and makes it
-//!    consistent with the store (the state machine on RocksDB).
+//!    consistent with the store.
 //! 2. The node's peers resend the lost entries, and the node calls `set_repaired`. Until then,
 //!    every start reports the corruption in `recovered_state().log.damage`.
 //!
-//! Unless a test uses `with_threads`, WAL writes stay queued until a call such as `run_until_idle`
-//! performs them.
-//!
-//! Entry n sets `key(n)` to `value(n)`, and has the revision (command number) n and the timestamp
-//! `START_TIME + n`.
+//! Entry n sets `key(n)` to `value(n)`, and has the revision n and the timestamp `START_TIME + n`.
 
 use std::ops::RangeInclusive;
 

@@ -1,7 +1,4 @@
-//! Restoring a backup, which is a Raft snapshot file, into the data directory of a new cluster.
-//!
-//! Nodes form a cluster only if they have the same *bootstrap id*, like etcd's initial cluster
-//! token. A *revision* is the sequence number of a command, also as in etcd.
+//! Tests restoring a backup, which is a snapshot file, into the data directory of a new cluster.
 
 use std::path::Path;
 

@@ -1,9 +1,5 @@
-//! The storage engine streams Raft snapshots from a pinned view of the store. Each has the complete
-//! state of a Raft group (here always `GROUP`) at one log index, and is read in *parts*.
-//!
-//! Unless a test uses `with_threads`, the engine has no background threads. `step` then does one
-//! unit of their queued work, such as one RocksDB write. `run_until_idle` does all of it, and so
-//! do the methods that wait for something.
+//! Tests the snapshots that the storage engine streams from a pinned view of the store. Each has
+//! the complete state of a Raft group at one log index.
 
 use eraft_core::engine::ErrorCode;
 

@@ -1,11 +1,6 @@
-//! Shard splits in the storage engine. A split moves a Raft group's upper keys to a new group, the
-//! *child*, whose log continues from the index of the split entry. The engine must initialize each
-//! child's log, and report the child to its caller through `take_split_children`. No group may be
+//! Tests shard splits in the storage engine. The engine must initialize each child's log, which
+//! continues from the index of the split entry, and report the child to its caller. No group may be
 //! lost in a power failure.
-//!
-//! `SplitScenario` is a fixed workload of puts in term 1. Group 1 splits off group 2 at key "h",
-//! and group 2 later splits off group 3. `LAST_INDEXES` has the three groups' final log indexes.
-//! The variant `with_flushes` also flushes RocksDB and compacts the logs as it goes.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,5 @@
-//! Unsafe recovery: after a quorum is lost for good, a surviving node's data becomes a new cluster.
-//! The recovery prepares new files inside the data directory. The next start swaps them with the
-//! old files, which it keeps in a subdirectory.
-//!
-//! A *revision* is the sequence number of a command, as in etcd.
+//! Tests unsafe recovery, which prepares new files inside the data directory of a surviving node.
+//! The next start swaps them with the old files, which it keeps in a subdirectory.
 
 use std::fs;
 use std::io;

@@ -2,12 +2,8 @@
 //! a crash between any two steps. After a restart, it must have either its whole old state or the
 //! whole state of the snapshot.
 //!
-//! The storage engine (a WAL and a RocksDB store) has no threads here. Each *step* performs one
-//! unit of its background work. An install first replaces the state in RocksDB, and then records in
-//! the WAL that the log starts after the snapshot.
-//!
-//! `Fault::PowerLoss` makes a file operation and all later ones fail. `cut_power` stops the engine
-//! and discards some of the unsynced writes, which its seed selects.
+//! An install first replaces the state in RocksDB, and then records in the WAL that the log starts
+//! after the snapshot.
 
 use eraft_core::sys::Fault;
 use eraft_core::wal::HardState;

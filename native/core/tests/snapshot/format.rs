@@ -1,5 +1,4 @@
-//! Snapshot files match docs/internals/snapshot-format.md, and any other bytes are rejected. A file
-//! is a sequence of *parts*: a header, chunks of *rows* (RocksDB key-value pairs), and a trailer.
+//! Snapshot files match docs/internals/snapshot-format.md, and any other bytes are rejected.
 
 use std::path::Path;
 

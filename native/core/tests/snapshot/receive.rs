@@ -1,7 +1,7 @@
-//! Receiving a Raft snapshot. The sender first sends an *announcement* (the snapshot's id, log
-//! position and size), and then the *parts*: the header, the chunks of rows, and the trailer. The
-//! receiver verifies each part, and *stages* its rows in a new keyspace. A transfer that ends
-//! without an install must leave the old state, and no staged rows.
+//! Tests receiving a snapshot. The sender first sends an *announcement* (the snapshot's id, log
+//! position and size), and then the parts. The receiver verifies each part, and *stages* its rows
+//! in a new keyspace. A transfer that ends without an install must leave the old state, and no
+//! staged rows.
 
 use std::path::Path;
 

@@ -1,11 +1,5 @@
-//! Tests that the store (the state machine on RocksDB) applies Raft log entries atomically, in
-//! order, and identically on all replicas.
-//!
-//! - A `Batch` holds the commands of one client request, and gets one reply with their results.
-//! - A *record* is an encoded log entry, which can hold several `Batch`es.
-//! - An *apply batch* is not a `Batch`, but the records that go into one RocksDB write.
-//! - Each command takes the next *revision*, counting from 1. A transaction is one command.
-//! - The store's *position* is the log index and revision that it has applied last.
+//! Tests that the store applies Raft log entries atomically, in order, and identically on all
+//! replicas. The store's *position* is the log index and revision that it has applied last.
 
 use std::collections::BTreeMap;
 

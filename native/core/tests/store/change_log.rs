@@ -1,9 +1,7 @@
 //! Tests the contents and the retention of a Raft group's change log.
 //!
-//! The *change log* holds the group's recent key changes. Each new watch makes the group record
-//! them for the next `CHANGE_LOG_RETENTION_MS`. A watcher reads them in pages. The watcher's
-//! *position* is a byte offset in the change log. Reading from a position that is too old or
-//! invalid fails with `HistoryLost`.
+//! Each new watch makes the group record its changes for the next `CHANGE_LOG_RETENTION_MS`.
+//! Reading from a position that is too old or invalid fails with `HistoryLost`.
 
 use eraft_core::command::limits::{CHANGE_LOG_BYTES_MAX, CHANGE_LOG_RETENTION_MS};
 use eraft_core::generated::command::eraft::command::ChangeHeader;

@@ -1,9 +1,5 @@
-//! Tests the effect and the result of each command.
-//!
-//! A `Batch` holds the commands of one client request. Every command, even one that fails, takes
-//! the next *revision*, starting at 1. A key keeps the revision of its last write, and an `Entry`
-//! is a value with that revision. A batch gets one `Reply`, with one result per command. If the
-//! batch has only plain puts and deletes, the results are left out.
+//! Tests the effect and the result of each command. Every command, even one that fails, takes the
+//! next revision, starting at 1.
 
 use eraft_core::command::limits::VALUE_BYTES_MAX;
 use eraft_core::store::StoreLimits;

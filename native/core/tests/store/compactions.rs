@@ -1,8 +1,5 @@
 //! Tests on real files that RocksDB compactions free disk space, preserve the state, and keep
 //! lookups cheap.
-//!
-//! A `Batch` holds the commands of one client request, and a *record* is an encoded Raft log entry.
-//! `Batch::each` builds one batch, by calling a closure for each item.
 
 use eraft_core::record::KIND_SPLIT;
 use eraft_core::store::{AppliedPosition, Store, StoreOptions};

@@ -1,9 +1,7 @@
-//! Tests reads, scans and status calls on several threads, while another thread applies *records*
-//! (Raft log entries).
+//! Tests reads, scans and status calls on several threads, while another thread applies records.
 //!
-//! Record n writes the value n to every key. The store's *revision* counts the puts, so a
-//! consistent read at revision `n * KEY_COUNT` finds n in every key. A *snapshot* here is a RocksDB
-//! snapshot.
+//! Record n writes the value n to every key. The store's revision counts the puts, so a consistent
+//! read at revision `n * KEY_COUNT` finds n in every key. A *snapshot* here is a RocksDB snapshot.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

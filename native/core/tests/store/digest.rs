@@ -1,11 +1,5 @@
-//! Tests that a Raft group's digest changes with its state, and depends on nothing else.
-//!
-//! The *digest* is a checksum of the state: the keys and values, the client sessions, and the
-//! applied position in the log. A `Batch` holds the commands of one client request. A *session*
-//! numbers a client's batches, so that a retry is applied only once.
-//!
-//! A *record* is an encoded Raft log entry. A `TestStore` keeps its records in `log`, which
-//! survives crashes. Its `apply` appends one record there, and applies it.
+//! Tests that a Raft group's digest changes with its state, and depends on nothing else. The state
+//! consists of the keys and values, the sessions, and the applied position in the log.
 
 use std::collections::BTreeSet;
 

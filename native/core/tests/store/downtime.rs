@@ -1,13 +1,10 @@
 //! Tests that the time during which a cluster is down counts towards the TTLs of its keys.
 //!
-//! TTLs run on *log time*, a clock in the Raft log that stands still while the cluster is down. A
-//! leader therefore logs *clock readings*, each a lower and an upper bound on the Unix time. If
-//! more Unix time than log time has passed between two readings, the difference is downtime. The
-//! store *credits* it: it counts the downtime as an elapsed part of each key's TTL. Distributed
-//! locks are exempt: they expire by log time alone.
+//! A leader logs *clock readings*, each a lower and an upper bound on the Unix time. If more Unix
+//! time than log time has passed between two readings, the store *credits* the difference as
+//! downtime. Distributed locks are exempt: they expire by log time alone.
 //!
-//! Times are in milliseconds. In these tests, each log entry advances log time by 1 ms. A shard is
-//! a key range with its own Raft group, and `GROUP` initially owns all keys.
+//! Times are in milliseconds. In these tests, each log entry advances log time by 1 ms.
 
 use eraft_core::record::KIND_NOOP;
 use eraft_core::store::Deadlines;

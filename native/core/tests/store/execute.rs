@@ -1,13 +1,7 @@
-//! Tests the two steps in which the store (the state machine on RocksDB) applies a *record* (a Raft
-//! log entry). A `TestStore` also keeps the log of one Raft group, `GROUP`, which survives crashes.
+//! Tests the two steps in which the store handles a record: it executes the record, and later
+//! writes the buffered changes to RocksDB.
 //!
-//! *Executing* a record computes its replies and buffers its changes in memory. *Writing* puts the
-//! buffered changes into RocksDB, where reads see them. `apply` does both. A `Batch` holds the
-//! commands of one client request, and gets one reply with their results.
-//!
-//! A *session* gives a client's batches sequence numbers. It stores each reply to answer a
-//! *duplicate* (a retry of the batch), until the client acknowledges the reply. Written changes
-//! survive a crash only after a flush, because RocksDB's WAL is off.
+//! A *duplicate* is a retry of a batch, which its session answers with the stored reply.
 
 use eraft_core::store::{AppliedPosition, StoreError};
 

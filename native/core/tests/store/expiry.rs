@@ -1,12 +1,8 @@
 //! Tests keys with a TTL: their visibility, and how expired keys are found and deleted.
 //!
-//! Times are in milliseconds, on a clock that each Raft group keeps in its log. Setting a TTL
-//! *schedules an expiry*: a time at which to check the key. An expired key is invisible at once.
-//! The leader later searches for the keys that are due, and proposes an *expire command* for each.
-//! `delete_expired_keys` does the same here, and returns the number of those commands.
-//!
-//! A `Batch` holds the commands of one request. A key's *revision* is the number of the command
-//! that last wrote it. An *entry* is a key with its value and revision, but without its TTL.
+//! Times are in milliseconds. Setting a TTL *schedules an expiry*: a time at which to check the
+//! key. An expired key is invisible at once. The leader later searches for the keys that are due,
+//! and proposes an *expire command* for each.
 
 use eraft_core::command::parse_batch;
 

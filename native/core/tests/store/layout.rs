@@ -1,9 +1,5 @@
 //! Tests that the store's rows match docs/internals/log-format.md byte for byte, and that obsolete
 //! rows are deleted.
-//!
-//! A *row* is a RocksDB key with its value. A *session* numbers a client's batches of commands, and
-//! stores their results until the client acknowledges them. Each command takes the next *revision*,
-//! a counter that starts at 1. A *record* is an encoded Raft log entry.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -1,12 +1,8 @@
 //! Tests the store's limits on log records, range deletions and replies.
 //!
-//! A *record* is a Raft log entry. It holds one `Batch` of commands per client request. The
-//! record's *cost budget* of 64 MiB limits the bytes that its commands may read or copy. The
+//! A record's cost budget of 64 MiB limits the bytes that its commands may read or copy. The
 //! command that exhausts the budget is still accepted. Later ones that read or copy get the status
 //! `RETRY_LATER`. A command that exceeds 64 MiB alone gets `OVER_LIMIT`.
-//!
-//! An *apply batch* is a run of records that are executed in memory and then written to RocksDB
-//! together.
 
 use eraft_core::command::limits::VALUE_BYTES_MAX;
 use eraft_core::store::StoreLimits;

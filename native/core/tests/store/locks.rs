@@ -1,11 +1,5 @@
-//! Tests the store's distributed locks: order of acquisition, fencing tokens and expiry.
-//!
-//! A `ShardedStore` is one store that can hold several Raft groups. At first, `GROUP` owns all
-//! keys. The lock of these tests is stored under `LOCK_KEY`, which is "lock".
-//!
-//! `lock_with_ttl` and `renew_with_ttl` return the fencing token if the client now holds the lock,
-//! and `None` otherwise. In that case, `lock_with_ttl` puts the client in the queue of waiters.
-//! `unlock` returns whether the client held the lock. Times are in milliseconds.
+//! Tests the store's distributed locks: order of acquisition, fencing tokens and expiry. Times are
+//! in milliseconds.
 //!
 //! The store does not hand a released lock over. It deletes the key, and tells the first waiter to
 //! try again. A `Watcher` reports these changes as "delete lock" and "wake lock waiter NAME".

@@ -1,12 +1,5 @@
-//! Checks the store against a reference model, with random log entries (*records*) and crashes.
-//!
-//! A record holds one or more batches. A `Batch` has the commands of one client request, and gets
-//! one reply. Each command takes the next *revision*, a counter that starts at 1. In the code,
+//! Checks the store against a reference model, with random records and crashes. In the code,
 //! `Entry` and `entries` mean keys with their values and revisions, not log entries.
-//!
-//! The store handles a record in two phases. *Executing* it computes its replies and buffers its
-//! changes in memory. *Writing* puts the buffered changes into RocksDB, where reads see them. Only
-//! then does the record count as *applied*.
 
 use eraft_core::command::parse_batch;
 use eraft_core::store::{StoreError, StoreLimits};

@@ -1,13 +1,8 @@
-//! Tests opening, flushing and reopening a store (the RocksDB state machine) on real files:
-//! durability, identity checks and corruption.
+//! Tests opening, flushing and reopening a store on real files: durability, identity checks and
+//! corruption.
 //!
-//! The store applies *records*, the encoded entries of a Raft log. It does not use RocksDB's WAL,
-//! so dropping it loses what was not flushed, as a crash does. A `Batch` holds the commands of one
-//! client request, and `LogBuilder::record` encodes batches as the next record. The helpers use the
-//! Raft group `GROUP` by default.
-//!
-//! A store's *identity* is a byte string that is saved when the store is created. The same bytes
-//! must be given to reopen it.
+//! The store does not use RocksDB's WAL, so dropping it loses what was not flushed, as a crash
+//! does.
 
 use std::fs;
 use std::path::{Path, PathBuf};

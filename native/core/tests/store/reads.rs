@@ -1,14 +1,7 @@
-//! Tests reads and scans: snapshots, memory-only reads, paging and size limits. All keys belong to
-//! one Raft group, `GROUP`.
+//! Tests reads and scans: RocksDB snapshots, memory-only reads, paging and size limits.
 //!
-//! Each command, such as a put, takes the next *revision*, from 1. A read returns the store's
-//! revision, and an `Entry` for each key that exists: its value and the revision of its last put.
-//!
-//! Reads use a RocksDB snapshot, which `read_snapshot()` creates. Only a *get*, which reads one
-//! key, needs none. A scan can *pin* a snapshot to read all its pages from it.
-//!
-//! A *memory-only* read uses just the memtables and caches, and returns `None` if it would need the
-//! disk. `read_latest` tries such a read on a new snapshot, and falls back to the disk.
+//! Reads use a RocksDB snapshot. Only a *get*, which reads one key, needs none. A scan can *pin* a
+//! snapshot to read all its pages from it.
 
 use eraft_core::command::limits::READ_KEYS_MAX;
 use eraft_core::engine::ErrorCode;

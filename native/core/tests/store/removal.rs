@@ -1,12 +1,9 @@
 //! Tests the removal of a Raft group's replica from the store. The groups here come from shard
 //! splits, so their keys are neighbours under one RocksDB key prefix.
 //!
-//! `remove` drops the group and leaves a *tombstone*: a marker that bans the replica's id and all
-//! lower ones from this node. The group can return to the node, as a replica with a higher id.
-//! `finish_removal` records that the group's Raft log is deleted too. Both calls are durable.
-//!
-//! The group's *rows* (RocksDB key-value pairs) stay until `delete_unowned_rows`.
-//! `crash_and_replay` reopens the store without a flush, and applies the Raft logs again.
+//! A removal leaves a tombstone, which bans the replica's id and all lower ones from this node. The
+//! group can return to the node, as a replica with a higher id. The rows of a removed group stay
+//! until `delete_unowned_rows`.
 
 use eraft_core::store::{AppliedPosition, KeyRange, Store, StoreError};
 

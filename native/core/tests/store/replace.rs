@@ -1,8 +1,8 @@
 //! Tests the replacement of a Raft group's state, as done when a Raft snapshot is installed.
 //!
-//! A *row* is a RocksDB key with its value. The sender reads its rows with an *export*. The
-//! receiver adds them to a *staged state*, which readers cannot see until it is installed. The rows
-//! of a replaced or abandoned state are *unowned*: they belong to no group, and are deleted later.
+//! The sender reads its rows with an *export*. The receiver adds them to a *staged state*, which
+//! readers cannot see until it is installed. The rows of a replaced or abandoned state are
+//! *unowned*: they belong to no group, and are deleted later.
 
 use std::ops::Range;
 use std::thread;

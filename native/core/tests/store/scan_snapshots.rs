@@ -1,6 +1,4 @@
-//! To read all its pages from one state, a scan *pins* a RocksDB snapshot: the store keeps the
-//! snapshot open under an id. Tests the number, lifetime and ids of these snapshots.
-//!
+//! Tests the number, lifetime and ids of the read snapshots that the store keeps open for scans.
 
 use eraft_core::store::StoreError::{SnapshotLost, TooManySnapshots};
 use eraft_core::store::{StoreError, StoreLimits, StoreOptions};

@@ -1,15 +1,11 @@
 //! Tests that client sessions apply each request exactly once.
 //!
-//! A *session* numbers a client's batches of commands. The store saves each batch's results to
-//! answer a retry, until a later batch *acknowledges* them. Each command uses the next *revision*,
-//! a counter that starts at 1, even if its batch is rejected.
+//! The store saves each batch's results to answer a *duplicate*, a retry of an applied batch, until
+//! a later batch acknowledges them. Each command uses the next revision, even if its batch is
+//! rejected.
 //!
-//! A batch gets one `Reply`, with the results of its commands. A *duplicate* is a retry of an
-//! applied batch. Session ids can be guessed, so each batch must carry the *secret* that the client
-//! chose for the session. A *record* is a Raft log entry, and holds one or more batches.
-//!
-//! Every session here has the secret `SECRET`, which its batches carry by default.
-//! `acknowledging(n)` acknowledges the results of all batches up to sequence number n.
+//! Session ids can be guessed, so each batch must carry its session's secret. Every session here
+//! has the secret `SECRET`, which its batches carry by default.
 
 use eraft_core::command::limits::SESSION_RESULT_BYTES_MAX;
 use eraft_core::store::StoreLimits;

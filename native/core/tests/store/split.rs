@@ -1,14 +1,7 @@
 //! Tests shard splits in the store: key ownership, requests for another shard's keys, and crashes.
 //!
-//! A shard is a key range with its own Raft group. `PARENT` initially owns all keys. A `Batch`
-//! holds the commands of one client request, and each command takes the next *revision*, a counter
-//! of its group. A *row* is a RocksDB key with its value.
-//!
-//! `split` moves the keys from the split key upwards to a child group. It returns the child, or
-//! `None` if it created no group.
-//!
-//! The cluster's own *metadata* has separate keys: the metadata key "a" is unrelated to the client
-//! key "a". A shard holds either client keys or metadata.
+//! `PARENT` initially owns all keys. The cluster's metadata has separate keys: the system key "a"
+//! is unrelated to the client key "a". A group holds either client keys or metadata.
 
 use eraft_core::command::Split;
 use eraft_core::command::limits::KEY_BYTES_MAX;

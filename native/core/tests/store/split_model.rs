@@ -1,8 +1,5 @@
-//! Checks splits and removals of Raft groups (shards) against a reference model, with crashes.
-//!
-//! A `Batch` holds the commands of one client request. A *session* numbers a client's batches to
-//! detect retries. Each command takes the next *revision*, a counter of its group, even if it is
-//! rejected. In a split, a *parent* group hands all keys >= the split key to a new *child* group.
+//! Checks splits and removals of Raft groups against a reference model, with crashes. Each command
+//! takes the next revision of its group, even if it is rejected.
 //!
 //! A group holds either client keys or the cluster's metadata, which is a separate key space. The
 //! initial group starts with all client keys. If it splits at the empty key, it hands them all to

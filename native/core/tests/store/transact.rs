@@ -1,12 +1,8 @@
-//! Tests transactions within one shard. A transaction has `if_...` *conditions*, and *operations*
-//! (writes) that run only if all conditions hold. A `Batch` holds the commands of one request.
+//! Tests transactions within one shard. A transaction has conditions, and *operations* (writes)
+//! that run only if all conditions hold.
 //!
-//! Each transaction, and each command outside one, takes the next *revision* (a counter that starts
-//! at 1), even if it fails. A key keeps the revision of its last write. An `Entry` is a value with
-//! that revision.
-//!
-//! `apply` returns the whole reply to a batch, and `apply_for_results` only its `results` field.
-//! A result names a failed condition or operation by its index in the transaction, from 0.
+//! Each transaction, and each command outside one, takes the next revision, even if it fails. A
+//! result names a failed condition or operation by its index in the transaction, from 0.
 
 use crate::support::batches::batch_status::APPLIED;
 use crate::support::batches::command_status::{CONDITION_FAILED, NOT_A_NUMBER, OVER_LIMIT};

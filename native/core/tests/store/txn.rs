@@ -1,14 +1,5 @@
-//! Tests the steps of a cross-shard transaction in the store:
-//!
-//! 1. Prepare: the *participant* shard locks its keys and returns their values, the read set.
-//! 2. Import: the *coordinator* shard copies the read set. The client's commands then run on the
-//!    copies.
-//! 3. Decide: the coordinator returns the resulting write set, in chunks.
-//! 4. Resolve: the participant applies the write set and unlocks the keys.
-//! 5. Forget: the coordinator deletes its record of the transaction.
-//!
-//! Each shard is a Raft group, and numbers its commands with *revisions*. Each step has its own
-//! kind of command. A `Batch` holds the commands of one request. Times are in milliseconds.
+//! Tests the steps of a cross-shard transaction in the store: prepare, import, decide, resolve and
+//! forget. Each step has its own kind of command. Times are in milliseconds.
 
 use eraft_core::command::{flag, kind};
 use eraft_core::store::{Deadlines, StoreError, is_valid_row};

@@ -1,8 +1,4 @@
-//! Builds client requests, and the *records* (encoded Raft log entries) that hold them.
-//!
-//! A *batch* holds the commands of one write request. A *session* numbers a client's batches, so
-//! that a retry is applied only once. Each command gets the next *revision*, a counter of its Raft
-//! group.
+//! Builds client requests, and the records that hold them.
 
 use eraft_core::command::{ScanSource, Split, flag, kind, push_batch};
 use eraft_core::generated::command::eraft::command as wire;

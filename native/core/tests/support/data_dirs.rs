@@ -1,4 +1,4 @@
-//! Data directories for tests of the storage engine, which is a node's WAL and RocksDB store.
+//! Data directories for tests of the storage engine.
 //!
 //! A directory is either on the real disk, or on an in-memory disk that the engine finds by name.
 //! Only an in-memory disk can inject faults or be copied. It has two separate parts: the *store*

@@ -247,6 +247,7 @@ impl TestEngine {
             .outcome
     }
 
+    /// Like `start_request`, but also lets the engine work, and returns the response.
     pub fn request_and_wait(
         &self,
         send: impl FnOnce(u32) -> Result<(), EngineError>,

@@ -1,9 +1,6 @@
-//! A leader, several followers, and methods that send a Raft snapshot from one to another. No Raft
-//! code runs: each node is only a storage engine, which is a WAL and a RocksDB store. A snapshot
-//! is sent in *parts*, after an *announcement* that describes it.
-//!
-//! A client *session* numbers its requests, so that a resent request takes effect only once.
-//! Sessions are part of the state in a snapshot.
+//! A leader, several followers, and methods that send a snapshot from one to another. No Raft code
+//! runs: each node is only a storage engine. A snapshot's parts are sent after an *announcement*
+//! that describes it. Sessions are part of the state in a snapshot.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -41,6 +38,7 @@ pub const FOLLOWER_LAST_INDEX: u64 = 6;
 pub const KEY_ONLY_ON_FOLLOWER: &str = "a key only on the follower";
 
 /// Returns a leader that has applied its whole log. All its entries have the term `LEADER_TERM`.
+/// Each has one command, so the leader's revision equals its log index.
 pub fn leader() -> TestEngine {
     let mut leader = TestEngine::in_memory();
     leader.submit_vote_in_term(LEADER_TERM).unwrap();

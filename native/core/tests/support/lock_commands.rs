@@ -1,7 +1,5 @@
 //! Commands on one distributed lock, which is stored under `LOCK_KEY`. Clients are identified by
-//! name. The holder gets a *fencing token*, a number that is higher for each new holder.
-//!
-//! The commands run on a `ShardedStore`, a test store with one Raft group per shard.
+//! name.
 
 use eraft_core::command::{LockRequestId, kind};
 

@@ -1,9 +1,8 @@
 //! A simple, unoptimized implementation of the key-value state machine. The tests compare the real
-//! store with it. A `Batch` holds the commands of one client request.
+//! store with it.
 //!
-//! Each command gets a revision, a number that increases by one per command. A transaction counts
-//! as one command. It consists of *conditions*, and of *operations* (writes to single keys) that
-//! run only if all conditions hold.
+//! Each command takes the next revision, and a transaction counts as one command. It consists of
+//! conditions, and of *operations* (writes to single keys) that run only if all conditions hold.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

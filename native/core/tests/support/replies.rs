@@ -1,9 +1,7 @@
 //! Decodes the store's responses to writes, reads and scans.
 //!
-//! A *batch* holds the commands of one write request. A *session* numbers a client's batches, so
-//! that a retry is applied only once. Each command gets the next *revision*, a counter of its Raft
-//! group. The store answers each batch with one `Reply`, which holds the *results* of its commands.
-//! An *entry* is a key with its value, unless it is called a log entry.
+//! The store answers each batch with one `Reply`, which holds the *results* of its commands. An
+//! *entry* here is a key with its value, unless it is called a log entry.
 //!
 //! Each response is a FlatBuffers table with a list of fixed-size headers and a byte array, `data`.
 //! The headers give the lengths of the keys and values, which are concatenated in `data`.

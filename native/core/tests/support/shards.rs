@@ -1,7 +1,5 @@
-//! A test store (the RocksDB state machine) with several Raft groups, one per shard. Each group has
-//! its own in-memory log of *records*, which are encoded log entries. A `Batch` holds the commands
-//! of one client request, and gets one `Reply`. A *split* moves the upper part of a *parent*
-//! group's keys to a new *child* group. `GROUP` is the id of the initial group.
+//! A test store with several Raft groups, one per shard. Each group has its own in-memory log of
+//! records. `GROUP` is the id of the initial group.
 
 use std::collections::BTreeMap;
 use std::path::Path;

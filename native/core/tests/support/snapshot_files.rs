@@ -1,7 +1,5 @@
-//! Helpers for Raft snapshot files, and for the two ways to replace a lost cluster:
-//!
-//! - *Restore* creates a data directory from a backup, which has the format of a snapshot file.
-//! - *Unsafe recovery* creates a data directory from a surviving node's data, without a quorum.
+//! Helpers for snapshot files, and for the two ways to replace a lost cluster: unsafe recovery, and
+//! the restore of a backup, which has the format of a snapshot file.
 
 use std::path::{Path, PathBuf};
 

@@ -1,6 +1,4 @@
-//! Transfers Raft snapshots between storage engines (each a WAL and a RocksDB store). The engines
-//! have no threads: each call of `step` does one unit of background work, and returns whether it
-//! made progress. A snapshot is sent in *parts*, after an *announcement* that describes it.
+//! Transfers snapshots between storage engines in stepped mode.
 
 use eraft_core::engine::EngineError;
 use eraft_core::snapshot::Header;

@@ -1,9 +1,5 @@
-//! A scenario with two shard splits, which result in three Raft groups. It runs on an *engine*: a
-//! node's write-ahead log (WAL) together with its RocksDB store. A split is a log entry that moves
-//! the upper keys of a *parent* group to a new *child* group. A *record* is an encoded log entry.
-//!
-//! The engine has no background threads. `run_until_idle` finishes the work that earlier calls have
-//! started.
+//! A scenario with two shard splits, which result in three Raft groups. It is a fixed workload of
+//! puts in term 1, and runs on a storage engine in stepped mode.
 
 use std::collections::BTreeMap;
 

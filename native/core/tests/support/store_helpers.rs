@@ -1,8 +1,7 @@
-//! Wrappers around `Store`, the RocksDB state machine, that encode requests and decode responses.
+//! Wrappers around `Store` that encode requests and decode responses.
 //!
-//! A *record* is an encoded Raft log entry, and a *row* is a RocksDB key with its value. Methods
-//! that name no Raft group use the default one, `GROUP`. A `ReadSnapshot` is a RocksDB snapshot
-//! for reading one group. Reading from *memory* uses only the memtables and the caches.
+//! Methods that name no Raft group use the default one, `GROUP`. Reading from *memory* uses only
+//! the memtables and the caches.
 
 use eraft_core::store::{
     AppliedPosition, ApplyMode, CACHED_HEADER_BYTES, CachedRead, Export, KeyRange, ReadSnapshot,

@@ -1,8 +1,5 @@
-//! A store (the RocksDB state machine) on an in-memory disk, with a log for replay after a crash.
-//!
-//! A `Batch` holds the commands of one client request, and a *record* is an encoded log entry with
-//! one or more batches. Each command gets a sequential number, its *revision*. An `Entry` is a key
-//! with its value and the revision of its last write. Everything here uses one Raft group, `GROUP`.
+//! A store on an in-memory disk, with a log for replay after a crash. Everything here uses one Raft
+//! group, `GROUP`.
 
 use std::path::Path;
 
@@ -81,6 +78,7 @@ impl TestStore {
         self.apply_rest_of_log(&record).remove(0)
     }
 
+    /// Appends a record with one batch to the log, executes it, and writes its changes to RocksDB.
     pub fn apply(&mut self, batch: Batch) -> Reply {
         self.apply_in_one_record(&[batch]).remove(0)
     }

@@ -1,7 +1,4 @@
 //! Proptest strategies for scans and for batches of key-value commands.
-//!
-//! A *batch* holds the commands of one client request. A *session* numbers a client's batches, so
-//! that a retry is applied only once.
 
 use proptest::prelude::*;
 

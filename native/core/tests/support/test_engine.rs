@@ -1,14 +1,10 @@
-//! Drives a storage engine (a node's WAL and RocksDB store) as the Raft code does. Methods act on
-//! the default Raft group, `GROUP`, unless they take a group or its `LogBuilder`. A `LogBuilder`
-//! encodes a group's consecutive log entries (*records*). Its `index` is that of the last one.
+//! Drives a storage engine as the Raft code does. Methods act on the default Raft group, `GROUP`,
+//! unless they take a group or its `LogBuilder`.
 //!
-//! A log entry holds one or more *batches*, each with the commands of one client request. The
-//! engine *executes* a committed entry by computing its changes and its *result* (one reply per
-//! batch) in memory, and *applies* it by also writing the changes to RocksDB.
-//!
-//! By default the engine is *stepped*: it has no background threads, and each call of `step` does
-//! one unit of their work, such as one RocksDB write. The methods with `run` in their name call
-//! `step`, and panic if the engine has threads. `poll` does no work, and returns the status.
+//! By default the engine is in stepped mode, and each call of `step` does one unit of its
+//! background work, such as one RocksDB write. The methods with `run` in their name call `step`,
+//! and panic if the engine has threads. The `submit_...` and `start_...` methods may leave work for
+//! later steps. `poll` does no work, and returns the status.
 
 use std::cell::Cell;
 use std::ops::Deref;
@@ -240,6 +236,7 @@ impl TestEngine {
         Ok(self.group_progress(group)?.applied)
     }
 
+    /// Returns the revision of the group's last applied command.
     pub fn revision(&self, group: u32) -> Result<u64, EngineError> {
         Ok(self.group_progress(group)?.revision)
     }
@@ -344,6 +341,7 @@ impl TestEngine {
         Ok(wal_write)
     }
 
+    /// Only queues the entry for the WAL. `append_durably` also waits for the write.
     pub fn submit_entry(&mut self, batches: impl AsRef<[Batch]>) -> WalWrite {
         self.try_submit_entry(batches).unwrap()
     }

@@ -1,9 +1,5 @@
-//! Helpers for tests of key expiry and watches.
-//!
-//! Expiry uses *log time*, a clock that is stored in the Raft log. In these tests, each log entry
-//! advances it by one millisecond. A watch reports changes of keys to a client. It reads them in
-//! pages from the *change log*, a Raft group's list of recent changes. A `Batch` holds the commands
-//! of one client request.
+//! Helpers for tests of key expiry and watches. In these tests, each log entry advances log time by
+//! one millisecond.
 
 use eraft_core::command::{kind, parse_batch};
 use eraft_core::generated::command::eraft::command as wire;

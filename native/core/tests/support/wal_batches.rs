@@ -1,8 +1,5 @@
 //! Builders for the three things that a `Batch`, one write request to the WAL, can hold: log
 //! entries, Raft hard states and Raft membership configurations.
-//!
-//! A *record* is an encoded log entry. Its header says how many client commands it holds, and gives
-//! the *revision* (a serial number, as in etcd) of the first command.
 
 use std::ops::RangeInclusive;
 

@@ -2,10 +2,9 @@
 //!
 //! In *repair mode*, a corrupted WAL opens with the data before the corruption. Each Raft group
 //! then has a *damage report*, which says what it may have lost, until `set_repaired` is called for
-//! it. A *frame* is one checksummed write to a segment file.
+//! it.
 //!
-//! A `WalHistory` has the disk of an intact WAL, and a model (`WalModel`) of each of its past
-//! states. A `GroupState` is what a WAL has recovered for one group. `context` labels failures.
+//! The `context` arguments label failures.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -62,7 +61,8 @@ pub fn assert_each_bit_flip_is_repairable(history: &WalHistory) -> LossCounts {
 
 /// Asserts that opening the WAL in normal mode either recovers everything, or fails without
 /// changing any file. If it fails, checks the WAL after opening it in repair mode, after a power
-/// loss, and after `set_repaired`.
+/// loss, and after `set_repaired`. The repair must yield logs that the WAL once had, and destroy no
+/// segment file.
 pub fn assert_repairable(
     history: &WalHistory,
     corrupted: &MemoryFileSystem,

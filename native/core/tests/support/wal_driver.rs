@@ -3,10 +3,6 @@
 //! The recovered state must be a prefix of what was submitted, and contain everything that was
 //! *acknowledged*, that is, reported as durable. Votes may be newer than that prefix, because the
 //! WAL writes them ahead of queued entries. The WAL gives each submission a sequence number, `seq`.
-//!
-//! A `WalModel` holds the expected contents of the WAL at one moment. The WAL has no threads here:
-//! each call of `step` does one unit of its background work. A *base* is the position of the last
-//! entry that a snapshot covers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};

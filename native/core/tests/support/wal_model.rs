@@ -1,8 +1,6 @@
 //! A reference model of the WAL's contents, against which tests check a recovered WAL.
 //!
-//! A *record* is an encoded log entry. A *base* is the last entry that a snapshot covers, and a
-//! *rebase* makes a group's log start after a base. A `Batch` is one write to the WAL, with
-//! records, hard states and configurations.
+//! A *rebase* makes a group's log start after a new base.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};

@@ -2,11 +2,10 @@
 //! a batch, and the `run_until_...` methods write it. They call `Wal::step`, which does one unit of
 //! work, such as writing one frame, and returns false if there is none.
 //!
-//! A *batch* holds log entries and hard states (term, vote and commit index) of any Raft groups.
+//! A *batch* here holds log entries, hard states and configurations of any Raft groups.
 //!
-//! A *frame* is one checksummed write to a segment file. Each frame carries the *salt*, a number
-//! that changes each time the WAL is opened, so that recovery can recognize stale frames in a
-//! reused file.
+//! Each frame carries the *salt*, a number that changes each time the WAL is opened, so that
+//! recovery can recognize stale frames in a reused file.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -183,6 +182,8 @@ impl<Disk: FileSystem + Clone + 'static> TestWal<Disk> {
         self.wal.compact(group, index);
     }
 
+    /// Does all the work that the free space allows: queued writes, rewrites, and preallocating and
+    /// deleting segments.
     pub fn run_until_idle(&self) {
         while self.step() {}
     }
@@ -200,6 +201,7 @@ impl<Disk: FileSystem + Clone + 'static> TestWal<Disk> {
         assert!(!self.step(), "the WAL had work to do");
     }
 
+    /// Returns true if all batches up to `seq` are synced.
     pub fn is_durable(&self, seq: u64) -> bool {
         self.durable_seq() >= seq
     }

@@ -1,13 +1,8 @@
-//! The WAL without faults: durability, reads, suffix replacement, segment deletion and validation.
-//!
-//! A `TestWal` has no threads, and writes only when the test runs it. `submit` queues a *batch* of
-//! log entries, hard states and membership configurations, and returns its sequence number. A
-//! *frame* is one write to a segment file, followed by one sync. All Raft groups of a node share
-//! the WAL. To *kill* a WAL is to drop it without closing it, as in a process crash.
+//! Tests the WAL without faults: durability, reads, suffix replacement, segment deletion and
+//! validation.
 //!
 //! By default, a test entry has term 1 and takes 160 bytes (`ENTRY_BYTES`). A frame is limited to
-//! about 1 KiB (6 or 7 entries), and a segment to 8 KiB. The cache of recent entries, which the WAL
-//! calls its *tail*, is limited to 2 KiB (12 entries).
+//! about 1 KiB (6 or 7 entries), a segment to 8 KiB, and the tail to 2 KiB (12 entries).
 
 use std::ops::RangeInclusive;
 

@@ -1,12 +1,8 @@
 //! Corrupts the segment files of a small WAL. The WAL must either open with its original contents,
 //! or fail with an error that names the location.
 //!
-//! A segment is a series of *frames*, each of which is one checksummed write. A *sync mark* is an
-//! empty frame, written when the WAL is idle or closes, which proves that the earlier frames were
-//! synced. *Killing* a WAL drops it without closing it, so that it writes no such mark.
-//!
-//! `outcome_of_opening` opens the WAL on a given disk. It returns `Intact` or `CorruptionDetected`,
-//! and panics on any other outcome, such as undetected data loss.
+//! A *sync mark* is an empty frame, written when the WAL is idle or closes, which proves that the
+//! earlier frames were synced. Killing a WAL writes no such mark.
 
 use eraft_core::record::RECORD_HEADER_BYTES;
 use eraft_core::sys::FileSystem;

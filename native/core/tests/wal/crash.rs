@@ -1,12 +1,5 @@
-//! Crashes the WAL at every *operation* (file system call) and at random points. Everything that it
-//! reported as durable must be recovered.
-//!
-//! `WalDriver` performs *actions*, such as appends and votes, on a WAL. At each restart, it checks
-//! the recovered state against a model.
-//!
-//! `Fault::PowerLoss` makes an operation and all later ones fail. `restart_after_power_loss` then
-//! discards a random subset of the unsynced writes, and reopens the WAL. A *kill* ends only the
-//! process, so unsynced writes stay in the page cache.
+//! Crashes the WAL at every file system call and at random points. Everything that it reported as
+//! durable must be recovered.
 
 use eraft_core::sys::{Fault, MemoryFileSystem};
 use eraft_core::wal::WalError;

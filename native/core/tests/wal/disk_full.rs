@@ -2,10 +2,8 @@
 //! space is free. The WAL preallocates its segment files, so writes start to wait only when those
 //! files are full.
 //!
-//! A `TestWal` has no threads. Each *step* does one unit of its background work. Submitting an
-//! entry returns a sequence number, `seq`, by which the WAL reports the entry as durable. By
-//! default, an entry takes 160 bytes and a segment 8 KiB. The WAL is *idle* when a step can do
-//! nothing, even if writes are waiting for space. A *frame* is one write to a segment.
+//! By default, an entry takes 160 bytes and a segment 8 KiB. The WAL is *idle* when a step can do
+//! nothing, even if writes are waiting for space.
 
 use eraft_core::sys::{Fault, MemoryFileSystem};
 use eraft_core::wal::*;

@@ -1,8 +1,5 @@
 //! Builds a WAL segment file by hand from the specification, docs/internals/log-format.md. Checks
 //! that the WAL can open it, and that the WAL itself writes exactly the same bytes.
-//!
-//! A segment is a header and a series of *frames*, each of which is one write. The body of a frame
-//! holds *items* (metadata, such as a hard state), and then *records* (encoded log entries).
 
 use std::path::Path;
 

@@ -1,8 +1,6 @@
-//! Fault cases from TiKV's raft-engine that the other WAL tests do not cover: read errors, errors
-//! during recovery, stale bytes at the end of the log, and empty batches.
+//! Tests the fault cases from TiKV's raft-engine that the other WAL tests do not cover: read
+//! errors, errors during recovery, stale bytes at the end of the log, and empty batches.
 //!
-//! An *operation* is a file system call. A *frame* is one checksummed write to a segment file.
-//! Submitting a batch returns a sequence number, `seq`, by which the WAL reports it as durable.
 //! Here a frame is limited to about 1 KiB, and a segment to 8 KiB.
 
 use eraft_core::sys::Fault;

@@ -1,13 +1,8 @@
 //! When a Raft group installs a snapshot, the WAL *rebases* its log: the log then starts after the
-//! *base*, the last entry that the snapshot covers. Tests which entries are kept, also after
-//! crashes and corruption.
+//! last entry that the snapshot covers. Tests which entries are kept, also after crashes and
+//! corruption.
 //!
-//! A `Base` holds the base's index, term and timestamp, and the next revision (the key-value
-//! store's command counter, as in etcd). `last_position` returns the `Base` for the last of one or
-//! more entries.
-//!
-//! A `TestWal` has no threads. `submit` and `rebase` only queue a write, until the test runs the
-//! WAL. Entries have term 1 by default, and a segment holds fewer than 50 of them.
+//! Entries have term 1 by default, and a segment holds fewer than 50 of them.
 
 use eraft_core::sys::{Fault, MemoryFileSystem};
 use eraft_core::wal::*;

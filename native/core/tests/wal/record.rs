@@ -1,8 +1,8 @@
-//! The encoding of a record (one Raft log entry): it parses back unchanged, and corrupted bytes are
-//! always rejected. A record is a 56-byte header and a payload, padded to a multiple of 8 bytes.
+//! Tests the encoding of a record: it parses back unchanged, and corrupted bytes are always
+//! rejected. A record is a 56-byte header and a payload, padded to a multiple of 8 bytes.
 //!
 //! The header's `count` is the number of client commands in the payload. Each command takes the
-//! next *revision* (a counter, as in etcd), starting at the header's `first_revision`.
+//! next revision, starting at the header's `first_revision`.
 
 use eraft_core::record::*;
 

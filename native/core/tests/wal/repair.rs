@@ -6,11 +6,6 @@
 //!    which says what the group may have lost. From then on, it also opens in normal mode.
 //! 2. Once a group has received its lost entries again, Raft clears that group's report by calling
 //!    `set_repaired`.
-//!
-//! `assert_repairable` checks that a corruption is harmless, or else that both stages succeed,
-//! yield logs that the WAL once had, and destroy no segment file. It returns the kind of `Loss`.
-//! The *extent* of a loss is known if intact data after the corruption shows each group's last
-//! index and latest vote.
 
 use std::path::Path;
 

@@ -1,10 +1,5 @@
-//! All Raft groups of a node share the WAL's segment files, so the uncompacted entries of an idle
-//! group could keep an old segment from being deleted. The WAL therefore *rewrites* such entries:
-//! it copies them to the newest segment. The WAL has no threads here, and `run_until_idle` finishes
-//! its pending writes, rewrites and segment deletions.
-//!
-//! A *frame* is one checksummed write to a segment. A corrupted WAL fails to open in *normal mode*.
-//! In *repair mode*, it opens with the data before the corruption.
+//! Tests rewrites, without which the uncompacted entries of an idle group could keep an old segment
+//! from being deleted.
 //!
 //! An entry takes 160 bytes by default. `TestWal::new` and `WalDriver` use segments of 8 KiB
 //! (`SEGMENT_BYTES`). The other WALs here use 4 KiB.

@@ -1,11 +1,5 @@
-//! All Raft groups of a node share the WAL's segment files. So that an idle group does not keep an
-//! old segment from being deleted, the WAL *rewrites* its uncompacted entries: it copies them to
-//! the newest segment. This must also work on a full disk, so the WAL reserves space for rewrites,
-//! and separately for votes.
-//!
-//! A `TestWal` has no threads. `submit` only queues a write. `run_until_idle` does all the work
-//! that the free space allows: queued writes, rewrites, and preallocating and deleting segments.
-//! An entry takes 160 bytes, and a segment 8 KiB.
+//! Rewrites must also work on a full disk, so the WAL reserves space for them, and separately for
+//! votes. In these tests, an entry takes 160 bytes, and a segment 8 KiB.
 
 use eraft_core::sys::MemoryFileSystem;
 use eraft_core::wal::WalError;

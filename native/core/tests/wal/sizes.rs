@@ -1,5 +1,5 @@
-//! The sizes of the WAL's segment files: a small WAL uses little space, and a full disk still has
-//! space for votes. A `TestWal` has no threads, and writes only when the test runs it.
+//! Tests the sizes of the WAL's segment files: a small WAL uses little space, and a full disk still
+//! has space for votes.
 //!
 //! Segments start small. Each new one is about as large as all existing ones together, up to a
 //! maximum. An optional *growth threshold* keeps them small until the WAL has reached that size.

@@ -1,14 +1,7 @@
-//! A Raft hard state has a term, a vote and a commit index. The WAL writes the term and vote ahead
-//! of queued log entries, so that elections need not wait for them. It writes the commit index in
-//! submission order.
+//! The WAL writes a term and a vote ahead of queued log entries, so that elections need not wait
+//! for them. It writes the commit index, which it stores with them, in submission order.
 //!
-//! `submit` queues a batch and returns its sequence number, `seq`. `is_durable(seq)` means that all
-//! batches up to `seq` are synced. `is_vote_durable(seq)` means that at least their terms and votes
-//! are. `durable_seq` and `durable_votes_seq` return the highest `seq` for which each is true.
-//!
-//! A *frame* is one write, here limited to about six entries, followed by a sync. A `TestWal` has
-//! no threads, and writes only when the test runs it. `open_copy_after_power_loss` opens a second
-//! WAL on a copy of the disk, as a power loss would leave it now. The first WAL is not affected.
+//! A frame is limited to about six entries here.
 
 use std::sync::Arc;
 
