@@ -6,7 +6,7 @@
 // - TtlVisible: an entry has no `ttlMs` only if the log has made that revision of its key permanent.
 // - LockExclusive: a lock is not granted while its previous holder still relies on it, and fencing tokens increase.
 //
-// ttl-time.ts compares the clock that decides expiry, which is called log time here, with real time.
+// ttl-time.ts compares TTL time, which this file calls log time, with real time.
 import type { ChangeBatch, Lock } from '../../ts/client/key-value.js';
 import { COMMAND, COMMAND_FLAG } from '../../ts/proto/command-batch.js';
 import { Prng } from '../../ts/simulation/prng.js';

@@ -1,9 +1,8 @@
 // A node's in-memory disk, which outlives its processes, and the faults that can be injected into it.
 //
-// - Bit rot flips bits in the log. The node must detect that, and get the lost entries back from its peers (log
-//   repair).
-// - A rollback replaces the data directory with an older copy. Each start of a node has a random id, its incarnation,
-//   which is saved in the directory. Peers remember these ids, so the node can notice that its directory lacks one.
+// - Bit rot flips bits in the log. The node must detect that, and repair its log.
+// - A rollback replaces the data directory with an older copy. The node can notice that, because its peers remember an
+//   incarnation that the copy lacks.
 // - A wipe replaces the disk with an empty one.
 
 import { Incarnations } from '../../ts/multiraft/membership/incarnations.js';

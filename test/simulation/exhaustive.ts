@@ -1,7 +1,6 @@
-// A brute-force linearizability checker that tries every order of the operations. The store assigns each write an
-// increasing number, its *revision*. If the history does not report a write's revision, every possible one is tried.
-// Tests compare the real checker (linearizability/) against this one, which therefore has its own model of the store
-// and shares only the history types.
+// A brute-force linearizability checker that tries every order of the operations. If the history does not report a
+// write's revision, every possible one is tried. Tests compare the real checker (linearizability/) against this one,
+// which therefore has its own model of the store and shares only the history types.
 import type { Change, Condition, Input, ObservedEntry, Operation, Output } from './linearizability/index.js';
 
 /**

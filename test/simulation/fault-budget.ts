@@ -1,14 +1,13 @@
 // Limits the destructive faults, so that the cluster can always recover. A failure to recover is therefore a bug.
 //
 // A node's disk is either intact or lost. The loss is permanent if the disk was wiped. After bit rot or a rollback to
-// an older copy, it lasts until the node has received its entries again from its peers (log repair). An acknowledged
-// write is on a quorum of disks, so it survives as long as only a minority is lost. All other faults (crashes of all
-// nodes, partitions, slow or failing disks) are transient: processes restart and find the data that their disks had
-// reported durable.
+// an older copy, it lasts until the node has repaired its log. An acknowledged write is on a quorum of disks, so it
+// survives as long as only a minority is lost. All other faults (crashes of all nodes, partitions, slow or failing
+// disks) are transient: processes restart and find the data that their disks had reported durable.
 //
-// The meta group, which stores the cluster's metadata, has a replica on every node and must always survive. A shard has
-// replicas on only some of the nodes. If a wiped disk destroys its quorum, the shard and its keys are lost permanently.
-// This is the only accepted reason for a key to stay unavailable once all nodes are running.
+// The meta group has a replica on every node and must always survive. A shard has replicas on only some of the nodes.
+// If a wiped disk destroys its quorum, the shard and its keys are lost permanently. This is the only accepted reason
+// for a key to stay unavailable once all nodes are running.
 //
 // A damaged store keeps its log, and so its vote. Any number of stores may be damaged at once, as long as each group
 // keeps one intact copy (shard-copies.ts).

@@ -1,6 +1,5 @@
 // Builders for concise test histories. `by(2, 5, 7).get('k', 'b@17')` is a get by client 2 that was called at time 5
-// and returned at time 7. It found value 'b' with revision 17. A revision is the number that the store assigns to a
-// write.
+// and returned at time 7. It found value 'b' with revision 17.
 import type { Change, Condition, Input, ObservedEntry, Operation, Output } from './linearizability/index.js';
 
 /**

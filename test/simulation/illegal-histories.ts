@@ -1,6 +1,4 @@
-// Helpers for tests which check that an illegal (non-linearizable) history is rejected for the right reason. An *entry*
-// is a key's value and revision, written as `value@revision`, or null for an absent key. The revision is the number
-// that the store assigned to the write (see history-builders.ts).
+// Helpers for tests which check that an illegal (non-linearizable) history is rejected for the right reason.
 import assert from 'node:assert/strict';
 import { describe as suite, test } from 'node:test';
 import type { AssertGolden } from '../support/golden.js';

@@ -1,7 +1,6 @@
 // Dispatches the events of a simulator run to the invariants (invariants/), and records the first violation. Each Raft
-// group has its own GroupChecker; *cluster invariants* span all groups. The cluster starts with one group, the meta
-// group, which also stores the cluster's metadata. Each shard split adds a child group. A node's `tracker` holds the
-// simulator's view of its replicas.
+// group has its own GroupChecker; *cluster invariants* span all groups. The cluster starts with only the meta group,
+// and each split adds a group. A node's `tracker` holds the simulator's view of its replicas.
 import { META_GROUP } from '../../ts/proto/frame.js';
 import { decodeRaftFrame, type IncomingMessage, PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import { decodeReadRounds, type GroupReadRound } from '../../ts/proto/read-round-frames.js';

@@ -5,8 +5,7 @@
 // it had acknowledged; the other nodes are *intact*. A *lost shard* has permanently lost its quorum. Its keys stay
 // unavailable, and so do keys that are locked for a cross-shard transaction which it coordinates.
 //
-// "The leader" is that of the meta group, the Raft group that stores the cluster's metadata. `cluster.leader()` returns
-// its node id, or 0 if there is none.
+// "The leader" is that of the meta group.
 
 import { toLatin1 } from '../../ts/base/bytes.js';
 import { META_GROUP } from '../../ts/proto/frame.js';

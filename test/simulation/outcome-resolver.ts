@@ -10,8 +10,7 @@
 // A resolved outcome may be wrong, because not every record is known here after a snapshot. If the resolved history is
 // rejected, run-seed.ts therefore checks the original history.
 //
-// A record is an encoded log entry. It holds client batches, each a list of commands. Each command receives the next
-// number of a counter, its revision. The byte offsets used here are those of docs/internals/log-format.md.
+// The byte offsets used here are those of docs/internals/log-format.md.
 import {
   COMMAND,
   COMMAND_FLAG,

@@ -3,6 +3,7 @@
 import { by } from './history-builders.js';
 import { ok } from './illegal-histories.js';
 
+/** Atomically sets x and y to '1' at revision 1, from time 0 to 1. */
 export const PUT_XY_1 = by(1, 0, 1).transact(
   /* conditions */ [],
   [
@@ -11,6 +12,7 @@ export const PUT_XY_1 = by(1, 0, 1).transact(
   ],
   ok(1),
 );
+/** Atomically sets x and y to '2' at revision 2, from time 2 to 9. */
 export const PUT_XY_2 = by(1, 2, 9).transact(
   /* conditions */ [],
   [

@@ -1,6 +1,5 @@
-// Keys expire by a shard's TTL time, which is its log time plus the downtime that its no-op entries have credited.
-// coordination-workload.ts checks reads and expiries against a model of that clock. This file holds the model, and
-// compares it with real (virtual) time:
+// coordination-workload.ts checks reads and expiries against a model of a shard's TTL time. This file holds the model,
+// in which no-op entries credit the downtime, and compares it with real (virtual) time:
 //
 // - NoEarlyExpiry: TTL time does not outrun real time, so no key expires early, even if one node's wall clock is wrong.
 // - NoLateExpiry: TTL time keeps up with real time through crashes and elections, so no key is served long after its

@@ -1,14 +1,5 @@
-// An independent model of a group's transaction locks, computed from its log. See docs/internals/log-format.md.
-//
-// A cross-shard transaction is a two-phase commit. One shard, the coordinator, executes it, and the others are
-// participants. It logs four commands:
-//
-// - prepare: a participant locks its keys, and returns their values (the read set).
-// - import: the coordinator copies the read set into its log.
-// - decide: the coordinator ends the import, and produces the changes (the write set).
-// - resolve: the participant applies the write set, and unlocks the keys.
-//
-// A revision numbers a group's commands. A batch is a list of commands that is accepted or rejected as a whole.
+// An independent model of a group's transaction locks, computed from the prepare, import, decide and resolve commands
+// in its log. See docs/internals/log-format.md.
 
 import { fromLatin1 } from '../../ts/base/bytes.js';
 import { COMMAND, COMMAND_FLAG, type DecodedCommand } from '../../ts/proto/command-batch.js';

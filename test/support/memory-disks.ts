@@ -1,6 +1,5 @@
-// Named in-memory disks with fault injection, for the simulator. A disk holds one node's data directory: its WAL, and
-// its *store*, the RocksDB database with the key-value state. A disk outlives the node that opens it, so a simulated
-// node can crash and restart with its data.
+// Named in-memory disks with fault injection, for the simulator. A disk holds one node's data directory. It outlives
+// the node that opens it, so a simulated node can crash and restart with its data.
 import { callNative, loadAddon } from '../../ts/storage/native.js';
 
 /**

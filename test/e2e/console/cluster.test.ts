@@ -1,6 +1,6 @@
-// Tests the web console (the browser interface that a node serves) of a three-process cluster. The browser connects to
-// node 1. The tests depend on their order: they start with a healthy cluster, and the last one kills every node. A
-// *finding* is a problem as `eraft doctor` reports it.
+// Tests the web console of a three-process cluster. The browser connects to node 1. The tests depend on their order:
+// they start with a healthy cluster, and the last one kills every node. A *finding* is a problem as `eraft doctor`
+// reports it.
 //
 // Needs: Chromium
 import assert from 'node:assert/strict';

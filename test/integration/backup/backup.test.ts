@@ -1,9 +1,6 @@
 // Tests the backup, inspect, restore and snapshot commands against real processes and files. The tests share one
 // cluster with 501 keys (500 numbered keys and a counter), and later tests read the backup file that an earlier one
 // writes.
-//
-// `assertGolden(label, text)` compares a text with its stored copy in a golden file. `EXIT.environment` is the exit
-// code for problems outside the request, such as a missing or corrupt file.
 import assert from 'node:assert/strict';
 import {
   cpSync,

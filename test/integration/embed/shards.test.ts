@@ -1,4 +1,4 @@
-// Tests the shard administration API of an embedded store. A *standalone* store is a cluster of one node.
+// Tests the shard administration API of an embedded store.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError, Store } from '../../../ts/index.js';

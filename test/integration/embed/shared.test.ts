@@ -1,7 +1,6 @@
 // Tests stores that share a data directory within one process. shared-processes.test.ts covers crashes and exits.
 //
-// When a data directory is shared, one store (the owner) runs the node, and the others (IPC clients) send it their
-// calls over a local socket. When the owner exits, an IPC client becomes the new owner: a *takeover*.
+// In a *takeover*, an IPC client becomes the new owner after the old one has exited.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { readdir, rename, rm, stat } from 'node:fs/promises';

@@ -1,6 +1,4 @@
-// Tests the embedded store: every `KeyValue` method on real storage, and the lifecycle from open to close. A *revision*
-// is the increasing number that the store assigns to a write. `store.as(keyEncoding, valueEncoding)` returns a *typed
-// handle*, a view of the store with those encodings. A *turn* is one iteration of the event loop.
+// Tests the embedded store: every `KeyValue` method on real storage, and the lifecycle from open to close.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { describe, test } from 'node:test';

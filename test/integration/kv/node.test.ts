@@ -1,5 +1,4 @@
-// Tests of `KvNode`, one complete node of the key-value store, with the real clock, threads, files and sockets. A
-// *standalone store* is a node that is opened without peers.
+// Tests `KvNode`, one complete node of the key-value store, with the real clock, threads, files and sockets.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { mkdtemp, rm } from 'node:fs/promises';

@@ -1,13 +1,9 @@
 // Tests the life cycle of a client's WebSocket connection: handshake, limits, backpressure and shutdown. The server
-// runs on both HTTP backends (`uws` is uWebSockets.js, `ws` is node:http with the ws package). In the handshake, the
-// client sends a hello frame, and the server responds with a welcome frame and a leader frame. A turn is one iteration
-// of the event loop.
+// runs on both HTTP backends, `uws` and `ws`, in front of a `FakeNode`. In the handshake, the client sends a hello
+// frame, and the server responds with a welcome frame and a leader frame.
 //
-// Behind the server is a `FakeNode`. It keeps requests in `pending` until the test responds, unless `autoRespond`
-// returns the body size of an immediate response. `writeFrame(requestId, bodyBytes)` builds a write request.
-//
-// WebSocket close codes (RFC 6455): 1001 going away, 1002 protocol error, 1003 unsupported data, 1006 closed without a
-// close frame, 1008 policy violation, 1009 message too big.
+// The tests use these WebSocket close codes (RFC 6455): 1001 going away, 1002 protocol error, 1003 unsupported data,
+// 1006 closed without a close frame, 1008 policy violation, 1009 message too big.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { KiB, LIMITS, MiB } from '../../../ts/base/limits.js';

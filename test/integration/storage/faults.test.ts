@@ -1,12 +1,7 @@
 // Tests corrupt files, I/O errors and power loss. The storage engine must either recover or report an error, and never
 // return wrong data.
 //
-// In stepped mode the storage engine has no threads, and works only when `step()` is called. Tests in that mode use a
-// named in-memory disk that can inject faults. `crash(seed)` cuts its power, and the seed decides which unsynced writes
-// survive.
-//
-// The store is the RocksDB state machine, and a frame is a checksummed unit of the WAL. `goldenError(label, code)`
-// returns a matcher that checks an error's code, and compares its message with a golden file.
+// The tests in stepped mode use a named in-memory disk that can inject faults.
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';

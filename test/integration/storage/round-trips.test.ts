@@ -1,11 +1,7 @@
 // Tests each call from TypeScript into the Rust storage engine, with the bytes that a node would pass.
 //
-// A record is an encoded log entry, which holds batches of commands. Sealing a record writes its header and checksum.
-// Each command gets the next revision, a counter of its group. An asynchronous call takes a tag, a request id that is
-// returned with its response. Status 0 means success.
-//
-// `log.submit(buffer, start, end, hardStates, hardStateCount)` queues records and hard states for the WAL. A hard state
-// is passed as four numbers: group, term, vote and commit index.
+// Sealing a record writes its header and checksum. An asynchronous call takes a tag, a request id that is returned with
+// its response. A hard state is passed to `log.submit` as four numbers: group, term, vote and commit index.
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';

@@ -1,9 +1,6 @@
 // Tests several handles on one storage engine. Each result and response must go to the handle that requested it.
 //
-// A handle is one JavaScript thread's access to the engine. A thread attaches with the engine's `token`, a number that
-// identifies the engine. A *result* is the output of applied log entries, up to its `lastIndex`. A *response* answers
-// an asynchronous call such as `log.fetch`, and carries the tag (request id) of that call. `driver.submit` appends one
-// log entry.
+// A thread attaches with the engine's `token`, a number that identifies the engine.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { test } from 'node:test';

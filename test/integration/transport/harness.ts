@@ -1,9 +1,5 @@
 // Helpers for transport tests: a `TcpNetwork` (one node's connections to its peers) on real sockets, with a handler
 // that records its callbacks.
-//
-// Peers start a connection by exchanging hellos, which identify the sender. A directory id is the random id of a node's
-// data directory, and an incarnation is a random id for one start of a node. The bootstrap id is a hash of the
-// cluster's initial configuration, and the cluster id is chosen at random after the first election.
 import { EventEmitter, once } from 'node:events';
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import { type Clock, systemClock } from '../../../ts/base/clock.js';
@@ -26,6 +22,7 @@ export interface RecordedEvent {
   readonly kind: 'hello' | 'connected' | 'peerError' | 'listening' | 'frame';
   /** The peer's node id. For `listening`, the id of this node. */
   readonly id: number;
+  /** For `connected`, false means a disconnect. */
   readonly value: unknown;
 }
 

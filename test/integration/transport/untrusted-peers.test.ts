@@ -1,13 +1,7 @@
 // Tests incoming connections that cannot be trusted: unauthenticated clients, and a second process with the id of a
 // peer.
 //
-// Peers start a connection by exchanging hellos, which identify the sender. A directory id is the random id of a node's
-// data directory, and an incarnation is a random id for one start of a node. A hello's `knownDirectoryId` is the one
-// that the sender has on record for the receiver. The client address of test node n is `client-n`.
-//
-// `new RecordingHandler(id, overrides)` records the network events of node `id`, and overrides fields of its hello. Its
-// `members` maps node ids to their expected directory ids. The `value` of a `connected` event is false for a
-// disconnect.
+// The client address of test node n is `client-n`.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import type { Socket } from 'node:net';

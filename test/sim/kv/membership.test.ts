@@ -1,7 +1,6 @@
-// Membership changes (join, promotion, replacement and removal) while the cluster serves requests, with and without
-// faults. A new node joins as a learner, and is promoted automatically. The `voters` request sets the target number of
-// voters, and `lead` transfers leadership. A *standalone store* is a cluster of one node. `sim.hub` is the simulated
-// network, and `sim.leader()` returns 0 if there is no leader.
+// Tests membership changes (join, promotion, replacement and removal) while the cluster serves requests, with and
+// without faults. A new node joins as a learner, and is promoted automatically. The `voters` request sets the target
+// number of voters, and `lead` transfers leadership.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { MembersReply } from '../../../ts/proto/members.js';

@@ -1,8 +1,6 @@
-// Shard placement: balancing replicas across nodes, manual moves, and draining nodes that are removed or replaced. A
-// manual move creates a *placement override*: the shard is then `pinned` to the `wanted` nodes, and automatic balancing
-// leaves it there. `leader` is the leader of the meta group, which holds the cluster's metadata and decides placement.
-// A successful membership request has a response of the kind 'members'. Error messages are compared with
-// placement.golden.
+// Tests shard placement: balancing replicas across nodes, manual moves, and draining nodes that are removed or
+// replaced. After a manual move, the shard is `pinned` to the `wanted` nodes, and automatic balancing leaves it there.
+// `leader` is the leader of the meta group. A successful membership request has a response of the kind 'members'.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { WireShardInfo } from '../../../ts/proto/placement.js';

@@ -1,6 +1,5 @@
-// Rolling upgrades between two consecutive versions: when the feature level rises, and which nodes are rejected
-// afterwards. The *feature level* is the version of replicated behaviour that all nodes support, like etcd's cluster
-// version. `BUILD` describes this release, and `NEXT_BUILD` a future one that supports one more level.
+// Tests rolling upgrades between two consecutive versions: when the feature level rises, and which nodes are rejected
+// afterwards. `BUILD` describes this release, and `NEXT_BUILD` a future one that supports one more level.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Build, highestLevel, toBuildInfo } from '../../../ts/base/feature-level.js';

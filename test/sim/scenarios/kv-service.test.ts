@@ -1,9 +1,6 @@
 // Key-value service tests from MIT's distributed systems course 6.824, lab 3A, and tests of reads on a deposed leader.
 //
-// A `Clerk` is the labs' client, which retries an operation until it completes. Its optional second argument lists the
-// nodes that it can reach. `call` runs the simulation until the operation completes, while `submit` returns at once.
-// `harness.run(ms)` advances virtual time, `harness.connect(...ids)` ends the partition of those nodes, and pausing a
-// node's `clock` freezes its process.
+// Pausing a node's `clock` freezes its process.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Clerk } from '../../support/scenarios/clerk.js';

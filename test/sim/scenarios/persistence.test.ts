@@ -1,9 +1,5 @@
 // Persistence tests from MIT's distributed systems course 6.824, lab 2C. Each title starts with the name of the
 // original test. Each crash is a power failure, which loses unsynced writes.
-//
-// `commitOne(n)` proposes one write, waits until n replicas have applied it, and returns its index. `restart` crashes a
-// replica if it is running, then starts and reconnects it. `nextId(id, k = 1)` is the kth replica after `id`, wrapping
-// around. `verify` asserts that every store holds exactly the applied writes.
 
 import assert from 'node:assert/strict';
 import { seededTest, seeds } from '../../support/seeds.js';

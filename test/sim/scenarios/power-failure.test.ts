@@ -1,9 +1,5 @@
 // Harder variants of the persistence tests of MIT's distributed systems course 6.824, and the exact scenario of Figure
 // 8 in the Raft paper.
-//
-// `commitOne(n)` proposes one write and waits until n replicas have applied it. `crash` simulates a power failure and
-// disconnects the node. `restart` starts and connects a node, and crashes it first if it is running. `verify` checks
-// all stores against the acknowledged writes. `run(ms)` advances virtual time.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seededTest, seeds } from '../../support/seeds.js';

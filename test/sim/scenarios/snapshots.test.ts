@@ -4,10 +4,6 @@
 // The labs check the log size after every entry. eraft deletes whole WAL segments, so these tests use larger values and
 // allow twice `maxLogBytes` plus one segment. A segment is as large as `maxLogBytes` here, so the bound is three times
 // the limit.
-//
-// `commitOne(n)` proposes one write, waits until n replicas have applied it, and returns its index. `harness.verify()`
-// checks that every store holds exactly the applied proposals. A `Clerk` is the labs' client, which retries an
-// operation until it completes.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { KvNodeOptions } from '../../../ts/kv/kv-node.js';

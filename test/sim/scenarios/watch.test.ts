@@ -1,8 +1,6 @@
-// Watches and key expiry while nodes and shards change, tested with the production client and nodes in virtual time.
-// Watches are served from each shard's *change log*, a history of recent changes, and a *cursor* is a position from
-// which a watch can resume. With `initial: true`, a watch first delivers the current values and then a `ready` event.
-// Each character of `splits` is a split key; the default is '13579'. `DIGIT_KEYS` are '0' to '9', and `textKv` is a
-// client with string keys and values.
+// Tests watches and key expiry while nodes and shards change, with the production client and nodes in virtual time. A
+// *cursor* is a position from which a watch can resume. With `initial: true`, a watch first delivers the current values
+// and then a `ready` event.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS } from '../../../ts/base/limits.js';

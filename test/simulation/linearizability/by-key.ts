@@ -5,9 +5,9 @@
 // Why:     an operation's effect on a key, and its observation of the key, happen at one instant during the call. The
 //          projection omits other keys and results that depend on several keys, which only removes constraints.
 //
-// Each shard numbers its own writes, so these numbers (revisions) are unrelated between keys. A read with
-// `minRevision`, a lower bound on how new its result must be, therefore has to reflect only those writes to its key
-// that completed before the call and have at most that revision.
+// Each shard has its own revisions, so they are unrelated between keys. A read with `minRevision`, a lower bound on how
+// new its result must be, therefore has to reflect only those writes to its key that completed before the call and have
+// at most that revision.
 import type { Change, History, Input, ObservedEntry, Operation, Output } from './history.js';
 import { compareKeys, isWithin, keyOfChange, keysOf, outputOf } from './tasks.js';
 

@@ -3,7 +3,7 @@
 // The input is a history (history.ts). The verdict is either success, or a one-line violation with the related
 // operations. The checker is deterministic, and imports only files of this directory. It works in four steps:
 //
-// 1. Check the revisions, the numbers that the store assigns to writes in order, in one pass (revisions.ts).
+// 1. Check the revisions in one pass (revisions.ts).
 // 2. Derive constraints on writes with unknown outcome, and drop the irrelevant ones (unknown.ts).
 // 3. Divide the history into partitions that share no key (partition.ts).
 // 4. Search for a legal order of each partition's tasks, the operations to be ordered (search.ts), using a model of the

@@ -1,6 +1,6 @@
 // The sequential specification of the store (docs/internals/protocol.md), against which the linearizability search
 // tests each step. It is a state machine over one partition: a set of keys that is checked independently. A task is one
-// operation to be ordered, and a revision is the number that the store assigns to a write.
+// operation to be ordered.
 //
 // If a write's response did not report its revision, the model tries each possibility as a separate state: every
 // revision that a client observed together with the written key and value, and 0, which stands for any revision that no

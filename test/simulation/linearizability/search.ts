@@ -9,7 +9,6 @@
 //
 // - A partition is a set of keys with their operations, and a task is one of these operations. Plain numbers in lists
 //   and maps are task indexes.
-// - A revision is the number that the store assigns to a write.
 // - A task is "required" if it is known to have taken effect. Its `effectiveBy`, the point in the history by which it
 //   did so, is then finite and serves as its return. The other tasks are "optional".
 // - An "unknown write" is one with unknown outcome. It is optional unless another operation proves that it took effect.

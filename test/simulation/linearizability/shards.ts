@@ -1,5 +1,5 @@
-// Checks that the history of a sharded store is strictly serializable. Each shard numbers its own writes, so these
-// numbers (revisions) are unrelated between keys.
+// Checks that the history of a sharded store is strictly serializable. Each shard has its own revisions, so they are
+// unrelated between keys.
 //
 // First, each key is checked separately, including its revisions (by-key.ts). Then the checker searches for one order
 // of the operations on all keys. In that order, transactions, multi-key reads and scans with the `snapshot` option

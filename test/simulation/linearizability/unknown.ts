@@ -1,6 +1,5 @@
 // Analyzes writes with unknown outcome before the linearizability search (search.ts): constrains those that were
-// observed, and drops irrelevant ones. A task is one operation to be ordered, and a revision is the number that the
-// store assigns to a write.
+// observed, and drops irrelevant ones. A task is one operation to be ordered.
 //
 // Each unknown write doubles the search space for the rest of the history, unless more is known about it. The analysis
 // uses tokens. A token is the value argument of a put or an append, provided that it can be recognized in any value

@@ -1,9 +1,5 @@
 // An in-memory model of one Raft group for client tests. It takes request frames and returns response frames, without
 // replication.
-//
-// Every command gets the next revision. A client registers a session and numbers its batches of commands, so that a
-// retried batch is applied only once (Raft thesis, §6.3). A read snapshot is a frozen copy of the data, from which a
-// scan reads its pages.
 
 import { EraftError } from '../../../ts/base/errors.js';
 import { LIMITS } from '../../../ts/base/limits.js';

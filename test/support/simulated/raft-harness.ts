@@ -1,5 +1,4 @@
-// The harness of the Raft scenarios: production nodes with one Raft group (the *meta group*, which holds all keys until
-// a split), in virtual time.
+// The harness of the Raft scenarios: production nodes with only the meta group, in virtual time.
 //
 // It is modelled on the test harness of the MIT 6.824 labs. `propose` corresponds to their `Start(command)`: it writes
 // on one specific node, without forwarding or retries. `commitOne` corresponds to their function `one()`. A crash is
@@ -104,6 +103,7 @@ export class RaftHarness implements AsyncDisposable {
     return this.sim.time.now();
   }
 
+  /** Advances virtual time by `ms`. */
   run(ms: number): void {
     this.sim.run(ms);
   }
@@ -147,6 +147,7 @@ export class RaftHarness implements AsyncDisposable {
     this.#updateLinks(/* isReconnecting */ false);
   }
 
+  /** Reconnects these nodes, and ends any `partition`. */
   connect(...ids: readonly number[]): void {
     for (const id of ids) this.#disconnected.delete(id);
     this.#updateLinks(/* isReconnecting */ true);
@@ -169,6 +170,7 @@ export class RaftHarness implements AsyncDisposable {
     await this.#boot(id);
   }
 
+  /** Starts and connects the nodes. A running node is crashed first. */
   async restart(...ids: readonly number[]): Promise<void> {
     for (const id of ids) await this.start(id);
     this.connect(...ids);

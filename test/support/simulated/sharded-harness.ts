@@ -1,5 +1,4 @@
-// The harness of the multi-shard scenarios: production nodes and clients, in virtual time. A shard is a key range with
-// its own Raft group. The placement controller, like TiKV's PD, decides which nodes hold its replicas.
+// The harness of the multi-shard scenarios: production nodes and clients, in virtual time.
 //
 // The scenarios derive from the sharding lab of MIT 6.824, in which whole groups of three servers join and leave. Here
 // single nodes do: a node joins and then receives replicas, or leaves after its replicas have moved to other nodes.
@@ -102,6 +101,7 @@ export class ShardedHarness implements AsyncDisposable {
 
   // ---- time and randomness
 
+  /** Advances virtual time by `ms`. */
   async runFor(ms: number): Promise<void> {
     const end = this.sim.time.now() + ms;
     await this.runUntil(() => this.sim.time.now() >= end, 'time to pass', ms + 1_000);

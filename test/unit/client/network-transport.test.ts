@@ -1,7 +1,7 @@
 // Tests which node a client connects to. Runs in virtual time, without sockets.
 //
 // Each test passes a fake `dial`, the function that opens a connection. The fake node accepts by sending a *welcome*
-// frame with its node id, which is the last digit of its address. `followLeader` tells the transport who the leader is.
+// frame with its node id, which is the last digit of its address.
 
 import assert from 'node:assert/strict';
 import { mock, test } from 'node:test';

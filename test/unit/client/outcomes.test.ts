@@ -1,12 +1,4 @@
 // Tests that the reported outcome of a write is correct after timeouts, aborts, rejections and expired sessions.
-//
-// The outcome of a failed write is `not-applied` if it certainly had no effect, and otherwise `unknown`. A batch is the
-// commands that a client sends in one turn (one iteration of the event loop). A session numbers the batches, so that a
-// retried batch is applied once.
-//
-// `model` is an in-memory stand-in for the cluster, behind a fake transport. `transport.actionFor` decides what happens
-// to each request: 'hold' leaves it undelivered, and an error rejects it. `errorSummary` returns [code, outcome,
-// retryable].
 import assert from 'node:assert/strict';
 import { getEventListeners } from 'node:events';
 import { test } from 'node:test';

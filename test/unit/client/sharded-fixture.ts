@@ -1,5 +1,4 @@
-// Helpers for client tests against a fake cluster with several shards. The client routes requests with its shard map, a
-// cache of each shard's key range. One Raft group serves each shard.
+// Helpers for client tests against a fake cluster with several shards.
 import type { KeyValue } from '../../../ts/client/key-value.js';
 import { FRAME, readFrameHeader } from '../../../ts/proto/frame.js';
 import { FakeCluster } from '../../support/client/fake-cluster.js';

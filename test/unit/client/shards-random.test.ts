@@ -2,8 +2,8 @@
 //
 // The faults are those of exactly-once.test.ts: lost requests and responses, delayed requests, and errors that report a
 // write as "not applied" or its outcome as "unknown". In addition, shards split continually, and the fake cluster may
-// return a stale shard map (the key range of each shard). At the end, all delayed requests are delivered. The combined
-// log of all shards then shows, for each key, how often and in which order its writes were applied.
+// return a stale shard map. At the end, all delayed requests are delivered. The combined log of all shards then shows,
+// for each key, how often and in which order its writes were applied.
 //
 // A second test also locks and unlocks keys, so that the writes use every lane and state of the write pipeline.
 

@@ -1,9 +1,4 @@
 // Tests scans and range deletions that span several shards.
-//
-// The client routes requests with its shard map, a cache of each shard's key range. One Raft group serves each shard.
-//
-// In a fixture, `kv` is the client, `text` is the same client with string keys and values, and `model` is the fake
-// cluster. `transport.actionFor` decides what happens to each request; 'hold' leaves it undelivered.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';

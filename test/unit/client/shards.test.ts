@@ -1,12 +1,7 @@
 // Tests writes and point reads of one client while shards split.
 //
-// The client routes requests with its shard map, a cache of each shard's key range. One Raft group serves each shard.
-// After a split the map is stale, and the client refreshes it with a 'shards' request when a shard rejects a misrouted
-// request. The client has one session per group, which deduplicates retried writes.
-//
-// `createShardedFixture(keys, ...splitKeys)` writes `v<key>` to each key and then splits the fake cluster (`model`).
-// `kv` is the client, and `text` is the same client with strings. `transport.actionFor` decides what happens to each
-// request; 'hold' leaves it undelivered. `errorSummary` returns [code, outcome, retryable].
+// After a split the client's shard map is stale, and the client refreshes it with a 'shards' request when a shard
+// rejects a misrouted request. The client has one session per group.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';

@@ -1,11 +1,7 @@
 // Tests how the write methods encode their commands into batches, and how they decode the results.
 //
-// A batch is the commands that a client sends in one turn (one iteration of the event loop). A session numbers the
-// batches, so that a retried batch is applied once. The client's first frame registers the session. That command gets
-// revision 1, which is also the session's id, so the first write gets revision 2.
-//
-// `model` is an in-memory stand-in for the cluster, behind a fake transport. `track(promise)` returns an object that
-// receives the promise's `value` or `error`.
+// The client's first frame registers its session. That command gets revision 1, which is also the session's id, so the
+// first write gets revision 2.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS } from '../../../ts/base/limits.js';

@@ -1,6 +1,5 @@
-// Backpressure: a client that does not read its responses or that abandons its scans must not block other clients. A
-// connection's *send capacity* says which responses it can accept now: any, only small ones, or none. A *read snapshot*
-// is a RocksDB snapshot that a node holds open between the pages of a scan. `sim.hub` is the simulated network.
+// Tests backpressure: a client that does not read its responses or that abandons its scans must not block other
+// clients. A connection's send capacity admits any response, only small ones, or none.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS } from '../../../ts/base/limits.js';

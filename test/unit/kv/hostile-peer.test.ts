@@ -1,9 +1,7 @@
 // An attacker impersonates a peer. An invalid Raft message must be rejected with an error, which closes the connection,
-// and must not make the node fail. `assertGolden(label, text)` compares an error text with the golden file next to this
-// file.
+// and must not make the node fail.
 //
-// Two message fields are not in the Raft paper. `session` is a number that the leader assigns to each follower, and
-// that the follower's replies echo.
+// ts/raft/messages.ts describes the message fields that the Raft paper lacks, such as `session`.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';

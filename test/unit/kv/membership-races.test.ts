@@ -1,10 +1,9 @@
 // Regression tests for membership changes that race with other events. Each case once lost a committed entry or made a
 // cluster permanently unavailable.
 //
-// In a membership request, `voters` sets the target number of voters, and `lead` transfers leadership. `joinNode` adds
-// a learner, which is promoted while there are fewer voters than the target (3 by default). `sim.run(ms)` advances
-// virtual time. `sim.leader(ids)` returns the leader among `ids`, or 0 if there is none. `service.leader` is the node
-// to which a node redirects its clients.
+// In a membership request, `voters` sets the target number of voters, and `lead` transfers leadership. A node joins as
+// a learner, which is promoted while there are fewer voters than the target (3 by default). `service.leader` is the
+// node to which a node redirects its clients.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { toBuildInfo } from '../../../ts/base/feature-level.js';

@@ -1,8 +1,5 @@
-// Quiescence: an idle Raft group stops sending heartbeats (it *quiesces*), and becomes active again on a request or a
-// node failure. The meta group (group 1) stores cluster metadata, and all keys until the first split. Each test sends
-// an administrative request (`requestPlacement`) to split at the key `m`, which creates shard 2 below `m` and shard 3
-// from `m` on. `quiescentCount` is the number of quiesced replicas on a node. `runUntilAsync` and `runForAsync` differ
-// from `sim.runUntil` and `sim.run` only in that they also let promises settle.
+// Tests that an idle Raft group quiesces, and becomes active again on a request or a node failure. Each test splits at
+// the key `m`, which creates shard 2 below `m` and shard 3 from `m` on.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { errorCodeOrKind, putFrame, readFrame } from '../../support/simulated/frames.js';

@@ -1,10 +1,5 @@
-// Replicas that are created on a node whose data directory was rolled back, or that start with an empty log. Neither
-// may cause the loss of an acknowledged write.
-//
-// A *rollback* replaces a data directory with an older copy. Each time a node starts, it stores a new random id (its
-// *incarnation*), which its peers remember. They detect a rollback because the copy lacks the latest id. The node then
-// *repairs* its log by fetching the lost entries. The meta group (group 1) stores cluster metadata, and all keys until
-// the first split. A split moves keys to a new *child* shard. `sim.hub` is the simulated network.
+// Tests replicas that are created on a node whose data directory was *rolled back* (replaced with an older copy), or
+// that start with an empty log. Neither may cause the loss of an acknowledged write.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { loadAddon } from '../../../ts/storage/native.js';

@@ -1,7 +1,5 @@
-// Request handling in the key-value service: forwarding, batching, deadlines, admission control and malformed frames. A
-// *turn* is one iteration of a node's event loop. A *stale* read is served by the local replica without contacting the
-// leader. `sim.hub` is the simulated network, and `sim.run(ms)` advances virtual time. `client.call` waits for the
-// response, and `client.send` returns a request id at once. A successful response has the kind 'written' or 'values'.
+// Tests request handling in the key-value service: forwarding, batching, deadlines, admission control and malformed
+// frames. A successful response has the kind 'written' or 'values'.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeHello } from '../../../ts/proto/connection-frames.js';

@@ -1,9 +1,5 @@
-// Races between shard splits and moves. A split leaves the lower keys in the *parent* shard, and each node creates its
-// replica of the new *child* shard when it applies the split entry. Shard ids are assigned in order: group 1 holds the
-// cluster's metadata, the first split creates shards 2 and 3, and the next one creates shard 4.
-//
-// `multiRaft` runs all replicas of a node. A *placement command* tells a shard's leader to change its members or to
-// transfer leadership. A *tombstone* is the durable mark of a removed replica, which keeps it from being created again.
+// Tests races between shard splits and moves. Each node creates its replica of the child when it applies the split
+// entry. Shard ids are assigned in order: the first split creates shards 2 and 3, and the next one creates shard 4.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeControlMessages } from '../../../ts/proto/control-messages.js';

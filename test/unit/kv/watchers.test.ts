@@ -1,7 +1,6 @@
-// Unit tests of `WatcherSet`, which matches a shard's changes to the watch requests that wait for them, and of
-// `PrefixFilter`, which quickly rules out unwatched keys. Changes arrive in *pages*, and a *position* is the index of a
-// change in the shard's change log. `fc` is the property-testing library fast-check, and an *arbitrary* is its
-// generator of random values.
+// Tests `WatcherSet`, which matches a shard's changes to the watch requests that wait for them, and `PrefixFilter`,
+// which quickly rules out unwatched keys. Changes arrive in *pages*, and a *position* is the index of a change in the
+// shard's change log.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Builder } from 'flatbuffers';

@@ -1,7 +1,5 @@
-// Node identity: a node whose disk was wiped must not vote under its old node id, and a new node must first register
-// its directory id with its peers. The *directory id* is a random id that a data directory receives when it is created,
-// so a wiped node has a different one: an *identity mismatch*. A node is *uninitialized*, and does not vote, until its
-// peers have confirmed its identity. `sim.leader()` returns 0 if there is no leader.
+// Tests node identity: a node whose disk was wiped must not vote under its old node id, and a new node must register
+// its directory id with its peers before it votes.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../../support/golden.js';

@@ -1,7 +1,6 @@
-// Rollback detection. An *incarnation* is one start of a node, with a random id that is saved in its data directory.
-// Nodes remember their peers' incarnations and report them back in the *hello*, the handshake of a connection. If a
-// peer reports an incarnation that the node's directory lacks, the node was started from an older copy and must repair
-// its log. `markAllRecovered` records that this repair is complete.
+// Tests rollback detection. Nodes remember their peers' incarnations and report them back in the hello. If a peer
+// reports an incarnation that the node's directory lacks, the node was started from an older copy and must repair its
+// log.
 //
 // A peer records a node's new incarnation only once the node has *confirmed* the previous one by echoing it, which
 // takes one hello in each direction. In these tests, node 1 has start numbers from 1, node 2 from 100, and node 3 from

@@ -1,13 +1,5 @@
-// How nodes establish their identity. Each data directory has a random *directory id*, which nodes exchange in the
-// *hello*, the handshake of a connection. A node with an empty directory is *uninitialized*, and is *admitted* as a
-// member once enough peers have persisted its directory id. A node that lost its disk therefore cannot vote again under
-// its old node id.
-//
-// `onSaved(bytes)` reports that an encoded configuration is durable. `adopt(conf, index)` applies the configuration
-// that was committed at a log index, and returns the peers whose recorded directory id it has changed. `pendingUpdate`
-// returns the configuration that a leader should propose, or null.
-//
-// The *feature level* is the version of replicated behaviour that all nodes understand.
+// Tests how nodes establish their identity. An uninitialized node is *admitted* as a member once enough peers have
+// persisted its directory id. A node that lost its disk therefore cannot vote again under its old node id.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Build } from '../../../ts/base/feature-level.js';

@@ -1,6 +1,6 @@
-// Log repair: the conditions under which a replica with a corrupt log may vote again. It first learns the current terms
-// of enough peers (its *recovery quorum*) from their connection handshakes (*hellos*). It then catches up from the
-// leader, and finally persists a vote for that leader, so that it cannot vote twice in the term.
+// Tests the conditions under which a replica with a corrupt log may vote again. It first learns the current terms of
+// its recovery quorum from their hellos. It then catches up from the leader, and finally persists a vote for that
+// leader, so that it cannot vote twice in the term.
 //
 // `repair.advance(replica, isPersisted)` returns true if the repair moved to its next phase. `isPersisted` says whether
 // all Raft state is durable.

@@ -1,11 +1,7 @@
 // Log retention while a follower catches up from a snapshot. If the log is compacted past the snapshot before the
 // follower has caught up, the snapshot is obsolete and a new attempt starts.
 //
-// Each attempt doubles two factors: `logLimitFactor`, by which the log may exceed its size limit (from 2, up to 8), and
-// `rateLimitFactor(follower)`, by which the snapshot is sent faster (from 1). `retainAfterIndex` is the index after
-// which entries are kept, or Infinity if no follower is catching up.
-//
-// The follower's id is 2. The call is `onTransferStarted(follower, snapshotIndex, first index of the log, time)`.
+// Each attempt doubles `logLimitFactor` (from 2, up to 8) and `rateLimitFactor` (from 1). The follower's id is 2.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { compactionIndex } from '../../../ts/multiraft/log/retention.js';

@@ -1,5 +1,5 @@
-// SnapshotManager: installing a replica's snapshots. It must coordinate with the Applier, which writes
-// committed entries to the store asynchronously, in *apply batches*. Transfers are tested in snapshot-transfer.test.ts.
+// Tests how the SnapshotManager installs a replica's snapshots. It must coordinate with the Applier, which applies
+// committed entries asynchronously. Transfers are tested in snapshot-transfer.test.ts.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';

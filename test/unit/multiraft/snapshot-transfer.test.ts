@@ -2,8 +2,7 @@
 // offers a snapshot, and then sends it in chunks, which the receiver acknowledges. A transfer in progress is a
 // *stream*, and reads from a view of the store.
 //
-// Replica 1 leads term 5. `new SnapshotHarness(leaderState, limits, followerIds)` has follower 2 by default.
-// `harness.run(n)` delivers n frames, or all if n is omitted. `stateOf` takes the number and the size of the chunks.
+// Replica 1 leads term 5, and replica 2 is the only follower by default.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';

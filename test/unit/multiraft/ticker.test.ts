@@ -1,5 +1,5 @@
-// Two clocks of a node. The Ticker drives Raft's ticks, here every 50 ms, and treats a gap of 200 ms as a process
-// pause. The LogClock produces *log time*, which the leader stores in each log record and which decides key expiry.
+// Tests two clocks of a node. The Ticker drives Raft's ticks, here every 50 ms, and treats a gap of 200 ms as a process
+// pause. The LogClock produces log time.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LogClock } from '../../../ts/multiraft/log/log-clock.js';

@@ -1,8 +1,6 @@
-// Unit tests of the components that a node uses in a *turn*, one iteration of its event loop.
-//
-// `Proposals` packs client batches into *records* (encoded log entries with a 56-byte header), and `StagingArea` holds
-// a turn's records until they are written. The `Applier` first *executes* committed entries, which computes their
-// results in memory, and later *applies* them, which writes them to the store in batches.
+// Tests the components that a node uses in a turn. `Proposals` packs client batches into records, which have a 56-byte
+// header, and `StagingArea` holds a turn's records until they are written. The `Applier` executes and applies committed
+// entries.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

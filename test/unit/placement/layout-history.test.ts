@@ -1,5 +1,5 @@
-// A *layout* lists the key range and the nodes of every shard. The layout history stores the last 1,000 layouts in
-// system keys (cluster metadata), and deletes the keys that those layouts do not need.
+// Tests the layout history, which stores the last 1,000 shard layouts in system keys, and deletes the keys that those
+// layouts do not need.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LayoutHistory } from '../../../ts/placement/layout-history.js';

@@ -1,6 +1,5 @@
-// ShardMapCache is a node's cache of *shard descriptors*: each shard's key range, nodes and leader (0 if unknown). It
-// merges descriptors that arrive in any order. In *anti-entropy*, nodes compare digests and exchange the descriptors
-// that differ.
+// Tests ShardMapCache, a node's shard map: how it merges descriptors that arrive in any order, and anti-entropy. A
+// descriptor's leader is 0 if it is unknown.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ShardMapCache } from '../../../ts/placement/shard-map-cache.js';

@@ -1,6 +1,5 @@
 // Round-trip tests of the client protocol's control frames: hello and welcome (the handshake), leader, status,
-// close-snapshot (releases a scan's read snapshot) and error. An error's *outcome* says whether the failed write was
-// certainly not applied, or is unknown.
+// close-snapshot (releases a scan's read snapshot) and error.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Builder } from 'flatbuffers';

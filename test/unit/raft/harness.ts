@@ -154,6 +154,7 @@ export class TestCluster {
     assert.equal(raft.role, 'follower');
   }
 
+  /** Ticks the replica's Raft core `count` times, and processes its Readys after each tick. */
   tick(id: ReplicaId, count = 1): void {
     for (let i = 0; i < count; i++) {
       this.raft(id).tick();

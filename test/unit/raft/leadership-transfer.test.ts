@@ -2,11 +2,8 @@
 // transcripts/leadership-transfer.txt.
 //
 // Replicas report their disk health to the leader, which prefers a healthy transferee. From best to worst, a disk is
-// 'healthy', 'degraded' (recently full or stalled), 'full' or 'stalled' (writes do not complete).
-//
-// `cluster.raft(id)` is a Raft core, and `cluster.replica(id)` wraps it with a disk. `cluster.tick(id)` ticks the core
-// and processes its Readys. `stabilize` delivers all messages and completes all writes. `propose` returns 0 if it is
-// rejected. A `transferee` of 0 means none.
+// 'healthy', 'degraded' (recently full or stalled), 'full' or 'stalled' (writes do not complete). A `transferee` of 0
+// means none.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';

@@ -1,13 +1,9 @@
 // The requirements of the Raft paper, by section (Ongaro and Ousterhout 2014, §5.1 to §5.4). Reads are covered in
 // reads.test.ts.
 //
-// `cluster.turn(id)` lets a replica persist its state and send its messages. `takeMessages(from, to)` removes sent
-// messages undelivered, and `stabilize()` delivers messages until none are left. `diskWith(terms, hardState)` builds a
-// log with one entry per element of `terms`. A vote or leader of 0 means none.
-//
-// In a message, `index` and `logTerm` identify the entry before an append, or a candidate's last entry. An append ends
-// at index `last`. The message fields that the paper lacks (`session`, `compactionLimit`, `health`,
-// `isTransfer`) do not matter here; ts/raft/messages.ts describes them.
+// A vote or leader of 0 means none. In a message, `index` and `logTerm` identify the entry before an append, or a
+// candidate's last entry. An append ends at index `last`. The message fields that the paper lacks (`session`,
+// `compactionLimit`, `health`, `isTransfer`) do not matter here; ts/raft/messages.ts describes them.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';

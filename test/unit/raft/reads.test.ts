@@ -1,12 +1,7 @@
 // Linearizable reads with ReadIndex (Raft thesis, §6.4), including regression cases from other implementations.
 //
-// The argument of `readIndex` is the read's *context*, an id that the caller chooses. A *round* is one numbered
-// exchange with the followers, which confirms leadership for a batch of reads. The leader starts a new replication
-// *session* whenever it resets a follower's progress, and ignores replies from other sessions.
-//
-// `replica(id)` is a test replica, and `raft(id)` is the Raft core inside it. `turn(id)` processes a replica's Ready,
-// which queues its messages in `links`. `deliver(from, to)` delivers queued messages, `takeMessages` removes them
-// undelivered, and `stabilize` delivers until none are left.
+// The argument of `readIndex` is the read's *context*, an id that the caller chooses. The leader starts a new
+// *replication session* whenever it resets a follower's progress, and ignores replies from other sessions.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';

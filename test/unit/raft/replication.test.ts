@@ -1,9 +1,7 @@
 // Replication edge cases. Parentheses in a title name the source: a test, issue or commit of etcd-io/raft, raft-rs,
 // openraft or the MIT 6.824 labs. Longer scenarios are in transcripts/.
 //
-// `cluster.replica(id).propose(text, bytes)` returns the entry's index, or 0 if it is rejected.
-// `cluster.raft(id).propose(bytes)` calls the Raft core directly, which sees only sizes. `turn(id)` processes a
-// replica's Ready, which queues its messages, and `stabilize` delivers until none are left.
+// The Raft core sees only the sizes of entries, so its own `propose` takes a number of bytes.
 //
 // The leader starts a new *replication session* whenever it resets a follower's progress, and replies echo the
 // session's number.

@@ -1,13 +1,10 @@
 // Tests of the numbered safety rules (docs/internals/safety-rules.md) that the Raft core enforces: 1 to 5, and 8.
 //
-// Disk writes are asynchronous: a *durability notification* reports to the core that one has completed. With slow
-// disks, `cluster.completeWrites(id, count)` completes a replica's oldest `count` writes (default: all) and sends their
-// notifications. The *log epoch* increases whenever entries are replaced. The *compaction limit* is the highest index
-// that can be compacted without making a follower need a snapshot.
+// Disk writes are asynchronous: a *durability notification* reports to the core that one has completed. The *log epoch*
+// increases whenever entries are replaced. The *compaction limit* is the highest index that can be compacted without
+// making a follower need a snapshot.
 //
-// `diskWith(terms, hardState)` has one entry per element of `terms`. `cluster.tick(id, count)` ticks a replica, and
-// `raft.tick(true)` is the first tick after a process pause. The message field `session` (replication session)
-// does not matter here.
+// `raft.tick(true)` is the first tick after a process pause. The message field `session` does not matter here.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';

@@ -2,13 +2,9 @@
 // acknowledgements. Includes cases from etcd-io/raft (raft_snap_test.go, and the Restore tests of raft_test.go),
 // raft-rs and openraft, named in parentheses. Longer scenarios are in transcripts/snapshot-*.txt.
 //
-// The snapshot file is transferred outside the core. `offerSnapshot(follower, index)` reports to the leader that a
-// follower has received the file, and the leader then sends the message that makes the follower install it. The
-// *compaction limit* is the highest index that can be compacted without making a follower need a snapshot. The leader
-// retains its log for a follower that lags by at most `catchUpBytesMax`.
-//
-// The harness has `tick(id, count)`, `deliver(from, to, count)`, `completeWrites(id, count)`, `propose(text, bytes)`,
-// and `turn(id)`, which processes a Ready. With `slowDisks`, writes stay pending until the test completes them.
+// The snapshot file is transferred outside the core. The *compaction limit* is the highest index that can be compacted
+// without making a follower need a snapshot. The leader retains its log for a follower that lags by at most
+// `catchUpBytesMax`.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';

@@ -1,10 +1,6 @@
 // Log replication tests from MIT's distributed systems course 6.824, lab 2B. The lab assumes that the n-th command has
 // index n. In eraft a new leader also appends a no-op entry and a configuration entry, so these tests compare indexes
 // relative to the last entry.
-//
-// `commitOne(n)` proposes one write, waits until n replicas have applied it, and returns its index. With `retry:
-// false`, the first accepted proposal must succeed. `countApplied(index)` counts the replicas that have applied an
-// index. `verify` checks that every store holds exactly the applied proposals, including all acknowledged ones.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Proposal, RaftHarness } from '../../support/simulated/raft-harness.js';

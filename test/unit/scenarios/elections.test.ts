@@ -1,9 +1,5 @@
 // Leader election tests from MIT's distributed systems course 6.824, lab 2A. Each test name starts with the name of the
 // test in that lab.
-//
-// `run(ms)` advances virtual time. `waitForLeader` asserts that no term has two leaders, and `term` that all connected
-// replicas have the same term. `nextId(id)` is the id after `id`, wrapping around. `verify` checks every replica's data
-// against the acknowledged writes.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seededTest, seeds } from '../../support/seeds.js';

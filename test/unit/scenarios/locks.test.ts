@@ -1,9 +1,6 @@
-// Distributed locks, tested with the production client and nodes in virtual time. A lock is a key with a TTL that its
-// holder renews. The lock's `token` is a fencing token, the revision at which it was acquired. `lost` is an AbortSignal
-// that fires if the holder loses the lock.
-//
-// `splits: ''` starts the cluster with one shard, and `textKv` is the harness's own client. `runFor(ms)` advances
-// virtual time, and `runUntilDone` advances it until a promise settles.
+// Tests distributed locks with the production client and nodes in virtual time. A lock is a key with a TTL that its
+// holder renews. Its `token` is the fencing token, and `lost` is an AbortSignal that fires if the holder loses the
+// lock.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../../support/golden.js';

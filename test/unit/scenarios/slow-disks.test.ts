@@ -1,10 +1,5 @@
 // TiKV's asynchronous I/O test cases, run on simulated nodes: a replica's durable log lags behind its in-memory log.
 // Each test name starts with the name of the TiKV case.
-//
-// Each proposal has a unique `value`, which the store holds as a key that maps to an empty string. `commitOne(n)`
-// proposes such a write and waits until n replicas have applied it, and `isAppliedOn(proposal, n)` tests for the same.
-// `outcomeOf` returns '' while a proposal has no response. `restart` simulates a power failure. `verify` checks all
-// stores against the acknowledged writes. Durations are virtual milliseconds.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { readFrame } from '../../support/simulated/frames.js';

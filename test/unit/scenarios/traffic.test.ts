@@ -1,9 +1,6 @@
-// Bounds on messages and bytes from MIT's distributed systems course 6.824, lab 2B. The labs count RPCs and these tests
-// count messages, so one RPC equals two messages: a request and a response. A *frame* is one network transmission, such
-// as a handshake or Raft messages. A *turn* is one iteration of a node's event loop.
-//
-// `trafficSince()` without an argument returns the totals so far. `commitOne(n)` proposes one write, waits until n
-// replicas have applied it, and returns its index.
+// Tests the bounds on messages and bytes from MIT's distributed systems course 6.824, lab 2B. The labs count RPCs and
+// these tests count messages, so one RPC equals two messages: a request and a response. A *frame* here is one network
+// transmission, such as a handshake or Raft messages.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { COMMAND_HEADER_BYTES, EMPTY_BATCH_BYTES } from '../../../ts/proto/command-batch.js';

@@ -1,9 +1,5 @@
 // Tests from MIT's distributed systems course 6.824, lab 2C, on a network that drops 10% of messages, and delays and
 // reorders the others.
-//
-// `commitOne(n)` proposes one write, waits until n replicas have applied it, and returns its index. `startCommit(n)`
-// does the same without waiting; polling its result throws after 10 s. `run(ms)` advances virtual time. `verify()`
-// asserts that every store contains exactly the applied writes.
 import assert from 'node:assert/strict';
 import { seededTest, seeds } from '../../support/seeds.js';
 import type { CommitAttempt } from '../../support/simulated/commit-attempt.js';

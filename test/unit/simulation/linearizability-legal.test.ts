@@ -1,10 +1,7 @@
 // Histories that the linearizability checker must accept (unknown outcomes, concurrency, stale reads), and its cost on
 // long histories.
 //
-// `by(client, callTime, returnTime)` builds an operation, whose last argument is its result. In a read's result,
-// `'a@1'` is value 'a' at revision 1, `'a'` leaves the revision open, and null is an absent key. `ok(n)` is the result
-// of a write with revision n, and `{}` is a success without a revision. An "unknown write" has no result: the client
-// never learned its outcome.
+// An "unknown write" is one with unknown outcome.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { by, notApplied, withoutRevisions } from '../../simulation/history-builders.js';

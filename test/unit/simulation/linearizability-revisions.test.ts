@@ -1,13 +1,8 @@
-// Tests the linearizability checks that rely on revisions, the numbers that the store assigns to writes in order. Stale
-// reads, which may return an older state, are verified by these checks alone. A read with `minRevision` must reflect
-// all writes up to that revision. With the `sessions` option, a stale read must also reflect every revision that its
-// client has seen.
+// Tests the linearizability checks that rely on revisions. Stale reads are verified by these checks alone. A read with
+// `minRevision` must reflect all writes up to that revision. With the `sessions` option, a stale read must also reflect
+// every revision that its client has seen.
 //
-// `by(client, callTime, returnTime)` builds an operation, and `'a@1'` is value 'a' at revision 1. `ok(n)` is the result
-// of a write with revision n. An "unknown write" has no result: the client never learned its outcome.
-//
-// The imported operations: `PUT_XY_n` atomically sets x and y to n, at revision n. `PUT_PA` and `PUT_PB` write pa =
-// '1@1' and pb = '2@2'. `PREFIX_P` is the range of the keys that start with p.
+// An "unknown write" is one with unknown outcome.
 
 import { by } from '../../simulation/history-builders.js';
 import { type IllegalHistory, ok, testRejected } from '../../simulation/illegal-histories.js';

@@ -1,11 +1,6 @@
 // Tests the linearizability checker for sharded histories, which can be legal for each key but illegal as a whole.
 //
-// `by(client, callTime, returnTime)` builds an operation, and `transact` takes conditions and then changes. A revision
-// is the number that a shard assigns to a write: `'a@1'` is value 'a' at revision 1, and `ok(n)` is the result of a
-// write with revision n. An "unknown write" has no return time and no result: the client never learned its outcome.
-//
-// `PUT_XY_1` is a transaction that sets x and y to '1' at revision 1, from time 0 to 1. `PUT_XY_2` sets them to '2' at
-// revision 2, from time 2 to 9.
+// An "unknown write" is one with unknown outcome.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { by } from '../../simulation/history-builders.js';

@@ -1,13 +1,6 @@
-// Tests that the linearizability checker rejects each kind of wrong result, with and without revisions (the numbers
-// that the store assigns to writes).
+// Tests that the linearizability checker rejects each kind of wrong result, with and without revisions.
 //
-// `by(client, callTime, returnTime)` builds an operation, and `'a@1'` is value 'a' at revision 1. `ok(n)` is the result
-// of a write with revision n, and `failed(entry)` that of a write whose first condition failed because it found
-// `entry`. A write without a result has an unknown outcome. The client's `has()` is recorded as a get whose result is
-// `''` if the key exists.
-//
-// The imported operations: `PUT_XY_n` atomically sets x and y to n, at revision n; the second one runs from time 2 to
-// 9. `PUT_PA` and `PUT_PB` write pa = '1@1' and pb = '2@2'. `PREFIX_P` is the range of the keys that start with p.
+// The client's `has()` is recorded as a get whose result is `''` if the key exists.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { by, notApplied, withoutRevisions } from '../../simulation/history-builders.js';

@@ -1,10 +1,6 @@
 // Tests snapshots of an application's state machine, concurrently with commands and failures.
 //
-// Snapshots and the journal (the sequence of committed commands) are stored as keys of a private key-value store, which
-// `JournalStore` accesses.
-//
-// `ListStateMachine` appends each command to a list, and any query returns that list. `fixture.open(name)` opens a node
-// on the data directory with that name.
+// Snapshots and the journal are stored as keys of a private key-value store, which `JournalStore` accesses.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { Readable } from 'node:stream';

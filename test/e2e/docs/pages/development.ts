@@ -1,12 +1,7 @@
 // Doc tests of the pages for application developers. Each one runs the code snippets of its page on emulated machines.
 // Machine n has the address 10.0.0.n.
 //
-// `takeSnippet(fragment)` returns the page's next unused snippet that contains `fragment`, so read each test next to
-// its page. The regular expression after a command is the output that the command must print. `run` waits for the
-// command to exit. `start` leaves it running, and waits only for that output or, by default, until a server is up.
-//
-// `sandbox.programCommand(...sources)` joins TypeScript sources into one program, and returns the command that runs it.
-// A `…_PRELUDE` defines `store` and `kv` for snippets that assume them.
+// Read each test next to its page. A `…_PRELUDE` defines `store` and `kv` for snippets that assume them.
 import assert from 'node:assert/strict';
 import { CONNECT_PRELUDE, type DocTests, OPEN_STORE_PRELUDE, READY_CHECK, stopAll } from './doc-test.js';
 

@@ -1,8 +1,6 @@
 // Tests the files and instructions in deploy/docker, without Docker. A sandbox machine emulates each container, with
 // its environment, secrets, command and health check. Containers have the addresses 10.0.0.11 and up, and the
 // operator's machine has 10.0.0.19.
-//
-// `takeSnippet(fragment)` returns the next unused code snippet of the instructions that contains `fragment`.
 import assert from 'node:assert/strict';
 import { parse } from 'yaml';
 import { readText } from '../../../support/sources.js';

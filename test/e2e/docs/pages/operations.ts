@@ -1,8 +1,7 @@
 // Doc tests of the pages about operating a cluster. Each one runs the code snippets of its page on emulated machines.
 // Machine n has the address 10.0.0.n.
 //
-// `takeSnippet(fragment)` returns the page's next unused snippet that contains `fragment`, so read each test next to
-// its page. The regular expression after a command is the output that the command must print.
+// Read each test next to its page.
 import assert from 'node:assert/strict';
 import type { BenchResult } from '../../../../ts/cli/bench/report.js';
 import type { Sandbox } from '../sandbox.js';

@@ -3,9 +3,6 @@
 // A shard splits when it exceeds the `size` limit, or exceeds the `load` limit (requests per second) for
 // `splitAfterMs`. Its `origin` records the shard that it was split from, and why. All keys start in group 1. The first
 // split moves them to shard 2, and then splits that into shards 2 and 3.
-//
-// A manual `move(shard, nodes)` creates a *placement override*, which lasts until `release`. `assertGolden(label,
-// text)` compares a text with its stored copy in a golden file.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KiB, MiB } from '../../../../ts/base/limits.js';

@@ -1,9 +1,5 @@
 // Tests ported from MIT's distributed systems course 6.824, lab 4B; each title starts with the original test's name.
-// Clients keep running while nodes join, leave and crash, and shards move. `AppendChecker` appends to keys in all
-// shards, and its `stop` asserts that no append was lost or repeated.
-//
-// The cluster is simulated: `runFor(ms)` advances virtual time, and `runUntilDone` advances it until a promise settles.
-// New nodes get the ids 4, 5 and so on. `seeds(n)` returns the seed n, shifted if ERAFT_SEED is set.
+// Clients keep running while nodes join, leave and crash, and shards move. New nodes get the ids 4, 5 and so on.
 
 import { AppendChecker } from '../../../support/scenarios/shards/append-checker.js';
 import { seededTest, seeds } from '../../../support/seeds.js';

@@ -1,10 +1,7 @@
-// Calls that share a cross-shard snapshot, or run concurrently with one, must not interfere with each other. A
-// cross-shard snapshot is a point-in-time view of several shards, made of one RocksDB read snapshot per shard. Its
-// *pin* step creates those read snapshots, and briefly pauses writes.
+// Calls that share a cross-shard snapshot, or run concurrently with one, must not interfere with each other. The
+// snapshot's *pin* step creates one read snapshot per shard, and briefly pauses writes.
 //
-// `openThreeShards(seed)` creates one shard for each of the `SHARD_KEYS` '1', '2' and '3', and node n leads the shard
-// of key n. `harness.textKv` is a client with string keys and values. `repeatUntilStopped` starts a loop, and returns
-// the function that stops it.
+// Node n leads the shard of key n.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

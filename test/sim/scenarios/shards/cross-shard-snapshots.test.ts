@@ -1,10 +1,8 @@
-// A cross-shard snapshot is a point-in-time view of several shards, made of one RocksDB read snapshot per shard.
-// Snapshot scans, backups and getMany use it. The leader of each shard runs these steps: *probe* (check that the shard
-// is available), *pin* (pause writes and open the read snapshot) and *validate* (resume writes, and check that nothing
-// changed). `openThreeShards(seed)` creates one shard for each of the
-// keys 1, 2 and 3, all with the value '0', and node n leads the shard of key n. `delaySnapshotStep(harness, step, node,
-// ms)` delays one step on one node, and resolves when the other nodes have completed that step. `harness.textKv` is a
-// client with string keys and values.
+// Tests cross-shard snapshots, which snapshot scans, backups and `getMany` use. The leader of each shard runs these
+// steps: *probe* (check that the shard is available), *pin* (pause writes and open the read snapshot) and *validate*
+// (resume writes, and check that nothing changed).
+//
+// The keys 1, 2 and 3 start with the value '0', and node n leads the shard of key n.
 import assert from 'node:assert/strict';
 import { buffer } from 'node:stream/consumers';
 import { test } from 'node:test';

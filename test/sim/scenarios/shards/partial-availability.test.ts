@@ -1,6 +1,5 @@
-// Challenge 2 of MIT's distributed systems course 6.824, lab 4B: shards that a change does not affect stay available,
-// and a shard is served as soon as its own move finishes. `AppendChecker` appends to keys, and asserts that no append
-// is lost or repeated. The *meta group* is the Raft group that stores cluster metadata; every node is a member.
+// Tests challenge 2 of MIT's distributed systems course 6.824, lab 4B: shards that a change does not affect stay
+// available, and a shard is served as soon as its own move finishes. Every node is a member of the meta group.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';

@@ -1,9 +1,5 @@
-// Partial partitions: two nodes cannot reach each other, but both reach all other nodes and their clients. Leadership
-// should then move to a node that reaches all others.
-//
-// `splits` lists the split keys; by default there are six shards. `sim.leader()` is the leader of group 1, which stores
-// cluster metadata, and all keys if `splits` is empty. `sim.hub` is the simulated network. A quiesced shard is idle and
-// sends no heartbeats.
+// Tests partial partitions in which the two nodes still reach all other nodes and their clients. Leadership should then
+// move to a node that reaches all others. By default there are six shards.
 import assert from 'node:assert/strict';
 import { buffer } from 'node:stream/consumers';
 import { test } from 'node:test';

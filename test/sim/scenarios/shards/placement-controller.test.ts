@@ -1,11 +1,8 @@
 // Tests from MIT's distributed systems course 6.824, lab 4A, whose names (`TestBasic`, `TestMulti`) start the titles:
-// shard placement as nodes join and leave, and as operators move shards. The *placement controller* balances replicas
-// and leaders across nodes, like TiKV's PD. It runs on the *meta leader*, the leader of the group that stores cluster
-// metadata. A `ShardLayout` is one numbered version of the shard layout. `move` and `lead` create *overrides*, which
-// the controller obeys until `release`.
+// shard placement as nodes join and leave, and as operators move shards. `move` and `lead` create placement overrides,
+// which last until `release`.
 //
-// Each character of the `splits` option is a split key. The default, `13579`, gives six shards. Each shard has three
-// replicas.
+// By default there are six shards, each with three replicas.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { formatStatus } from '../../../../ts/cli/commands/status.js';

@@ -1,7 +1,5 @@
 // Two shards on disjoint sets of nodes, so that each step of a cross-shard transaction is a network message that a test
-// can delay. A cross-shard transaction uses two-phase commit: the *participant* shard locks its keys (prepare), the
-// *coordinator* shard executes the transaction in its own log, and the participant then applies the resulting writes
-// and unlocks the keys (resolve).
+// can delay.
 import { WRITE_FRAME_HEADERS_OFFSET } from '../../../../ts/proto/command-batch.js';
 import { FRAME } from '../../../../ts/proto/frame.js';
 import { PEER_PREFIX_BYTES } from '../../../../ts/proto/peer-frames.js';
@@ -18,6 +16,7 @@ export const COORDINATOR = { key: '7', nodes: [4, 5, 6] };
  */
 const FORWARDED_FRAME_OFFSET = PEER_PREFIX_BYTES + 40;
 
+/** Starts six nodes with the shards `PARTICIPANT` and `COORDINATOR`, and sets the keys 1, 3 and 7 to '0'. */
 export async function openDisjointShards(seed: number): Promise<ShardedHarness> {
   const harness = await ShardedHarness.open({ seed, nodes: 6, splits: '5' });
   for (const { key, nodes } of [PARTICIPANT, COORDINATOR]) await moveShard(harness, key, nodes);

@@ -1,7 +1,5 @@
-// Anti-entropy. Each node keeps a *shard map* with the key range, members and leader of every shard, and shard leaders
-// broadcast their changes to all nodes. A node can miss a broadcast, because a send queue was full or because it was
-// repairing its log. Nodes compare digests of their maps to recover those. The *meta leader* leads the group that
-// stores cluster metadata, and directs splits and moves. A quiesced shard is idle and sends no heartbeats.
+// Tests anti-entropy. A node can miss a descriptor broadcast, because a send queue was full or because it was repairing
+// its log. The *meta leader* is the leader of the meta group.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KeyValueClient } from '../../../../ts/client/key-value-client.js';

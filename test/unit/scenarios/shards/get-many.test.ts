@@ -1,8 +1,7 @@
-// `getMany` of keys in several shards must return a point-in-time view. It first uses *double collect*: it reads the
-// keys in two rounds, and accepts the result if nothing changed. Otherwise it takes a cross-shard snapshot, which
-// briefly pauses writes. The tests count snapshots by the messages of one of their steps, `pin`.
-// `openThreeShards(seed)` creates one shard for each of the `SHARD_KEYS` '1', '2' and '3', each with the value '0'.
-// Node n leads the shard of key n.
+// `getMany` of keys in several shards must return a point-in-time view. It first tries a double collect, and otherwise
+// takes a cross-shard snapshot. The tests count snapshots by the messages of one of their steps, `pin`.
+//
+// The keys 1, 2 and 3 start with the value '0', and node n leads the shard of key n.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { FRAME } from '../../../../ts/proto/frame.js';

@@ -1,8 +1,6 @@
 // Tests from MIT's distributed systems course 6.824, lab 4B: nodes join and leave, one change at a time.
 //
-// `AppendChecker` appends to keys in all shards, and asserts that no append is lost or repeated. The argument of its
-// `append` is a size in bytes. Each character of `splits` is a key at which the key space is split into shards. A
-// manual `move` creates a *placement override*, which suspends automatic placement of that shard until `release`.
+// A manual `move` creates a placement override, which lasts until `release`.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { toBuildInfo } from '../../../../ts/base/feature-level.js';

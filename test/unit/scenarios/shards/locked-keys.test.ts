@@ -1,10 +1,7 @@
-// A cross-shard transaction uses two-phase commit: the *participant* shard locks its keys (prepare), the *coordinator*
-// shard executes the transaction in its own log, and the participant then applies the resulting writes and unlocks the
-// keys (resolve). So a key stays locked while the coordinator has no quorum. Only calls that use this key may be
-// blocked, and they must keep their order.
+// A participant's key stays locked while the coordinator of its cross-shard transaction has no quorum. Only calls that
+// use this key may be blocked, and they must keep their order.
 //
-// `openDisjointShards(seed)` puts the keys below '5' in the participant, on nodes 1 to 3, and the other keys in the
-// coordinator, on nodes 4 to 6.
+// The keys below '5' are in the participant, on nodes 1 to 3, and the others are in the coordinator, on nodes 4 to 6.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { EraftError } from '../../../../ts/client.js';

@@ -1,7 +1,5 @@
 // Tests of nodes that are down during several changes to the placement of shards, after `MissChange` in lab 4B of MIT's
-// distributed systems course 6.824. `AppendChecker` appends to keys in all shards (the argument of `append` is the size
-// in bytes), and asserts that no append is lost or repeated. A *rollback* replaces a node's data directory with an
-// older copy. A quiesced shard is idle and sends no heartbeats.
+// distributed systems course 6.824. A *rollback* replaces a node's data directory with an older copy.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { AppendChecker } from '../../../support/scenarios/shards/append-checker.js';

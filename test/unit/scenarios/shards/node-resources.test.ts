@@ -1,6 +1,5 @@
 // Tests the resources that all shards of a node share: the disk, the rate limit for catching up followers, and the
-// metrics. The tests also cover *quiesced* shards, which are idle and send no heartbeats. Each character of `splits` is
-// a split key. Shard ids start at 2, because group 1 holds the cluster's metadata.
+// metrics. The tests also cover quiesced shards. Shard ids start at 2, after that of the meta group.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KiB, MiB } from '../../../../ts/base/limits.js';

@@ -1,7 +1,6 @@
-// Reads on a node that is losing or receiving a replica. An existing key must never be reported as missing. The tests
-// hold a read back with backpressure: a node sends no read response to a connection whose *send capacity* is 'none'. A
-// *stale* read is served by the local replica without contacting the leader. A *cached* read is synchronous, and uses
-// only data in memory.
+// Tests reads on a node that is losing or receiving a replica. An existing key must never be reported as missing. The
+// tests hold a read back with backpressure: a node sends no read response to a connection whose send capacity is
+// 'none'.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { SendCapacity } from '../../../../ts/base/send-capacity.js';

@@ -1,9 +1,7 @@
-// Requests that arrive at a node that has no replica of their shard. The node forwards them to the shard's leader,
-// which it finds in its *shard map*, a cache of each shard's range, members and leader. The *meta group* stores cluster
-// metadata, and its leader is `sim.leader()`.
+// Tests requests that arrive at a node that has no replica of their shard. The node forwards them to the shard's
+// leader, which it finds in its shard map.
 //
-// `splits: '369'` splits the key space at '3', '6' and '9', so key '0' is in the first shard. `withGroup(id, frame)`
-// addresses a request to shard `id`.
+// The key space is split at '3', '6' and '9', so key '0' is in the first shard.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KeyValueClient } from '../../../../ts/client/key-value-client.js';

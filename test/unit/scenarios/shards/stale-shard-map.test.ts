@@ -1,7 +1,4 @@
-// A client routes requests with its *shard map*, a cache of key ranges and nodes. After a split, the *parent* shard
-// keeps the lower keys and the *child* shard has the others. These tests use clients with a map from before a split,
-// while the parent is unavailable and the child is healthy. Each character of `splits` is a key at which the cluster is
-// split initially.
+// Tests clients with a shard map from before a split, while the parent is unavailable and the child is healthy.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Store } from '../../../simulation/workload.js';

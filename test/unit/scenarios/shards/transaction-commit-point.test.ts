@@ -1,8 +1,7 @@
-// A cross-shard transaction uses two-phase commit: the *participant* shard locks its keys (prepare), the *coordinator*
-// shard executes the transaction in its own log, and the participant then applies the resulting writes and unlocks the
-// keys (resolve). Nothing is visible before the coordinator's log entry is committed. `openDisjointShards(seed)` puts
-// the two shards on different nodes. Keys 0, 1 and 3 are in the participant (shard 2), and key 7 is in the coordinator.
-// `[...'17']` is short for the keys 1 and 7.
+// Tests that nothing of a cross-shard transaction is visible before its commit point.
+//
+// The two shards are on different nodes. Keys 0, 1 and 3 are in the participant (shard 2), and key 7 is in the
+// coordinator. `[...'17']` is short for the keys 1 and 7.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { blockedTransactionWarnings } from '../../../../ts/doctor/shard-messages.js';

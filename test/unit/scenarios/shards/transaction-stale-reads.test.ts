@@ -1,12 +1,8 @@
-// A cross-shard transaction uses two-phase commit: the *participant* shard locks its keys (prepare), the *coordinator*
-// shard executes the transaction in its own log, and the participant then applies the resulting writes and unlocks the
-// keys (resolve). These writes, the *write set*, arrive in chunks, one per resolve message. The write sets of different
-// transactions may arrive in any order. Stale reads, which a replica serves without contacting its leader, must still
-// return a state that existed at some point in time.
+// A participant receives a write set in chunks, one per resolve message, and the write sets of different cross-shard
+// transactions may arrive in any order. Stale reads must still return a state that existed at some point in time.
 //
-// `openDisjointShards(seed)` starts two shards on separate nodes, split at key 5. Keys 1 and 3 are in the participant,
-// and key 7 in the coordinator. All three start with the value 0. Each test reads 150 ms after its transactions, while
-// a resolve message is still delayed by 300 ms.
+// Keys 1 and 3 are in the participant, and key 7 is in the coordinator. All three start with the value 0. Each test
+// reads 150 ms after its transactions, while a resolve message is still delayed by 300 ms.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { COMMAND } from '../../../../ts/proto/command-batch.js';
