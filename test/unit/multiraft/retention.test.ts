@@ -3,7 +3,7 @@
 // being sent to a follower. To keep the entries after it, the log may grow to `logLimitFactor` times its limit. `total`
 // sums the logs of all Raft groups on the node.
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { mock, test } from 'node:test';
 import { GiB, MiB } from '../../../ts/base/limits.js';
 import { LogCompactor, type LogCompactorOptions } from '../../../ts/multiraft/log/compaction.js';
 import { compactionIndex, LogUsage, logLimitBytes, type RetentionInput } from '../../../ts/multiraft/log/retention.js';
@@ -124,6 +124,25 @@ test('the log that is retained for a recovering follower causes no flush, and sh
   recovering.maybeCompact(1_000, disk, /* isQuiescent */ false);
   other.maybeCompact(1_000, disk, /* isQuiescent */ false);
   assert.deepEqual(events, ['compact 1', 'flush', 'compact 2']);
+});
+
+test('a damaged replica keeps only as much log as its node may have without a store', () => {
+  for (const [entryBytes, fileBytes, diskFull, isCompacted] of [
+    [900, 1_000, false, false],
+    [900, 1_000, true, true],
+    [900, 1_100, false, true],
+    [1_100, 900, false, true],
+  ] as const) {
+    const compact = mock.fn();
+    const storage = { log: { compactedIndex: () => 0, compact }, stateMachine: { flushedIndex: () => 100 } };
+    const limits = { minLogBytes: 1_000, maxLogBytes: 16_000, trailingLogBytes: 100 };
+    const options = { storage, limits, logUsage: new LogUsage(1_000) } as unknown as LogCompactorOptions;
+    const raft = { firstIndex: 1, lastIndex: 100, compactionLimit: 100, logBytes: entryBytes };
+    const compactor = new LogCompactor(options, 1, raft as never, { applied: 100 } as never, () => true);
+    const disk = { logBytes: fileBytes, storeBytes: GiB, diskFull, flushCount: 0, roomBytes: GiB, reserveBytes: 0 };
+    compactor.maybeCompact(0, disk, /* isQuiescent */ false);
+    assert.equal(compact.mock.callCount() > 0, isCompacted, `${[entryBytes, fileBytes, diskFull]}`);
+  }
 });
 
 test('the limit is a quarter of the data, from 512 MiB to 8 GiB, and at most half of the free disk', () => {

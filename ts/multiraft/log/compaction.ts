@@ -111,7 +111,7 @@ export class LogCompactor {
       retainAfterIndex,
       logLimitFactor: factor,
       isRequested,
-      keepsWholeLog: this.#isDamaged() && !diskFull,
+      keepsWholeLog: this.#isDamaged() && this.#isLogSmall(disk),
     });
     invariant(target <= flushedIndex, 'only flushed entries may be compacted: target, flushed', target, flushedIndex);
     // `compact` wakes a background thread, so a quiescent replica calls it only if the target has advanced.
@@ -143,6 +143,15 @@ export class LogCompactor {
     const isCompactionPending = this.#requestedIndex > 0 || this.#compactionTarget >= this.#raft.firstIndex;
     const isLowOnSpace = diskFull || Math.max(logBytes, logUsage.bytes) > logUsage.limitBytes;
     return isCompactionPending || isLowOnSpace || flushCount !== this.#lastFlushCount;
+  }
+
+  /**
+   * Returns true if the node's logs would still be within their limit if the store were discarded. A replica without a
+   * state cannot compact its log, and stops taking entries once that is too long.
+   */
+  #isLogSmall({ logBytes, diskFull }: DiskState): boolean {
+    const { limits, logUsage } = this.#options;
+    return !diskFull && Math.max(logBytes, logUsage.bytes) <= Math.min(limits.minLogBytes, logUsage.limitBytes);
   }
 
   /** Returns true if the entries that are kept for lagging members are about to take the last room for new data. */
