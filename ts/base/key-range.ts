@@ -70,14 +70,17 @@ export function prefixRange(prefix: Uint8Array): KeyRange {
   return { first: prefix, end: prefixEnd(prefix) ?? ALL_KEYS.end };
 }
 
-/** Returns the keys of `range` that a scan has left after `key`: the higher ones, or the lower ones with `reverse`. */
+/**
+ * Returns the keys of `range` that a scan has left after `key`, which must be in it: the higher ones, or the lower ones
+ * with `reverse`.
+ */
 export function rangeAfterKey(range: KeyRange, key: Uint8Array, reverse: boolean): KeyRange {
   if (reverse) return isLess(range.first, key) ? { first: range.first, end: key } : EMPTY_RANGE;
   const first = nextKey(key);
   return first !== undefined && isBeforeEnd(first, range.end) ? { first, end: range.end } : EMPTY_RANGE;
 }
 
-/** Like `rangeAfterKey`, after all keys of `shard`. */
+/** Like `rangeAfterKey`, after all keys of `shard`, which must overlap `range`. */
 export function rangeAfterShard(range: KeyRange, shard: KeyRange, reverse: boolean): KeyRange {
   if (reverse) return rangeAfterKey(range, shard.first, reverse);
   return endsNoLater(range.end, shard.end) ? EMPTY_RANGE : { first: shard.end, end: range.end };

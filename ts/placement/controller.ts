@@ -248,9 +248,9 @@ export class PlacementController {
   // SAFETY: a shard moves to a node while the meta group removes that node.
   // Claim:   no replica becomes a voter on a node whose removal can still commit.
   // Why:     a learner is promoted only by a command that names a configuration which already has it. This leader sends
-  //          none after it has proposed the removal, and proposes no removal while it knows of the learner. The read
-  //          shows that no later leader existed when the learner was committed, so any such leader will learn of it
-  //          from a majority of the shard (`RemovalGuard`).
+  //          none after it has proposed the removal, and proposes no removal while it knows of the learner. The
+  //          linearizable read below shows that no later leader existed when the learner was committed, so any such
+  //          leader will learn of it from a majority of the shard (`RemovalGuard`).
   // Tested:  test/sim/scenarios/last-intact-replica.test.ts
   async #sendMoves(moves: readonly (ControlMessage & { type: 'place' })[]): Promise<void> {
     if (moves.length === 0) return;

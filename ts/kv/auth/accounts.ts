@@ -2,9 +2,11 @@
 // user-refresher.ts keeps the copy up to date, and regularly confirms it with a linearizable read.
 //
 // SAFETY: access control never fails open.
-// Claim:   a node with the `auth` option accepts only its root token, or the token or certificate of a user.
+// Claim:   over the network, a node with the `auth` option accepts only its root token, or the token or certificate of
+//          a user.
 // Why:     `auth` is an option of the node, not part of the replicated data. A user table that is not loaded yet,
 //          unreadable, or missing from a backup is treated as empty.
+// Assumes: whoever can reach the IPC socket, which needs no credentials, can also read the data directory.
 // Limits:  a partitioned node may miss a revocation, which then does not report success (see user-refresher.ts). With
 //          `maxAgeMs`, users are allowed only stale reads and status requests unless a quorum has confirmed the table
 //          within `maxAgeMs`.
@@ -100,7 +102,6 @@ export class Accounts {
 
   /** Maps credentials to an identity. Rejects them by returning undefined or a more specific error. */
   readonly policy: AccessPolicy = (protocol, credentials) => {
-    // A process that can reach the IPC socket can also read the data directory.
     if (protocol === 'ipc') return UNRESTRICTED;
     if (credentials === undefined) return undefined;
     const { user, secret, certificate = '' } = credentials;
@@ -218,6 +219,7 @@ function createAccount(
   const { admin, monitor, limits } = rights;
   const aclScope = aclScopeOf(rights);
   const encodedScope = encodeLists([aclScope.read, aclScope.write]);
+  // A Redis request starts with the ACL scope that it runs under, which must be the caller's own.
   const hasOwnScope = (request: Uint8Array | undefined): boolean =>
     request === undefined || encodedScope.equals(request.subarray(0, encodedScope.length));
   // A permission without keys is `observe` (status and metrics), which the `monitor` right grants, or `admin`.
