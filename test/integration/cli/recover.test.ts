@@ -47,112 +47,128 @@ async function dryRun(dir: string): Promise<RecoverySummary> {
   return JSON.parse(result.stdout) as RecoverySummary;
 }
 
+const IDS = [1, 2, 3];
+const KEY_COUNT = 200;
+
+/** The directories and ports of three machines, on which nodes are started and replaced. */
+async function createMachines(tempDir: string) {
+  const ports = await Promise.all(IDS.map(async () => [await freePort(), await freePort()] as const));
+  const portsOf = (id: number) => ports[id - 1] ?? assert.fail(`there is no machine ${id}`);
+  const endpoint = (id: number) => `127.0.0.1:${portsOf(id)[0]}`;
+  const peers = IDS.map((id) => `${id}=127.0.0.1:${portsOf(id)[1]}`).join(',');
+  const dir = (id: number) => join(tempDir, `${id}`);
+  return {
+    dir,
+    endpoint,
+    startMember: (id: number, dataDir = dir(id)) =>
+      ServerProcess.start(dataDir, ...portsOf(id), '--id', `${id}`, '--peers', peers),
+    startJoining: (id: number) => ServerProcess.start(dir(id), ...portsOf(id), '--join', endpoint(1)),
+  };
+}
+
+type Machines = Awaited<ReturnType<typeof createMachines>>;
+
+/** Kills nodes 2 and 3 during writes, after node 1 has applied `KEY_COUNT` of them. */
+async function loseQuorumUnderLoad({ endpoint, startMember }: Machines) {
+  const [node1, node2, node3] = await Promise.all([startMember(1), startMember(2), startMember(3)]);
+  // This waits for the cluster to form, which may take longer than the timeout of `oldClient`.
+  const survivor = await Client.connect(endpoint(1), { timeoutMs: 30_000 });
+  const oldClient = await Client.connect(IDS.map(endpoint), { timeoutMs: 3_000 });
+  let revision = 0;
+  for (let i = 0; i < KEY_COUNT; i++) ({ revision } = await oldClient.put(`key-${i}`, `${i}`, { timeoutMs: 30_000 }));
+  await survivor.get('key-0', { consistency: 'stale', minRevision: revision });
+  await survivor.close();
+  const writer = (async () => {
+    for (let i = KEY_COUNT; ; i++) await oldClient.put(`key-${i}`, `${i}`);
+  })();
+  await Promise.all([node2.stop('SIGKILL'), node3.stop('SIGKILL')]);
+  await assert.rejects(writer, { code: /ERAFT_(TIMEOUT|UNAVAILABLE|OUTCOME_UNKNOWN)/ });
+  return { node1, oldClient };
+}
+
+/** Checks that the recovery needs a stopped node and a confirmation, and performs it. Returns the old cluster's id. */
+async function recoverSurvivor(node: ServerProcess, dir: string): Promise<string> {
+  const whileRunning = await eraft(['recover', '--dir', dir, '--yes']);
+  assert.equal(whileRunning.code, EXIT.environment, whileRunning.stderr);
+  assert.match(whileRunning.stderr, /ERAFT_DATA_LOCKED/);
+  await node.stop();
+
+  const before = await dryRun(dir);
+  assert.ok(before.lastTerm > 0 && before.lastIndex > KEY_COUNT && before.clusterId !== null);
+  assert.deepEqual([before.id, before.peers.map(({ id }) => id), before.oldDataDir], [1, [2, 3], null]);
+  const unconfirmed = await eraft(['recover', '--dir', dir]);
+  assert.equal(unconfirmed.code, EXIT.usage, unconfirmed.stdout);
+  assertGolden('consequences', unconfirmed.stdout.split('\n\n').at(-1) ?? '');
+  assert.match(unconfirmed.stderr, /--yes/);
+  assert.deepEqual(await dryRun(dir), before, 'an unconfirmed recovery must change nothing');
+
+  const recovered = await eraft(['recover', '--dir', dir, '--yes']);
+  assert.equal(recovered.code, EXIT.ok, recovered.stderr);
+  assert.match(recovered.stdout, /before-recovery/);
+  return before.clusterId;
+}
+
+async function assertHasPrefixOfWrites(client: Client): Promise<void> {
+  const kv = client.as('utf8', 'utf8');
+  let recoveredKeys = 0;
+  while ((await kv.get(`key-${recoveredKeys}`)) === `${recoveredKeys}`) recoveredKeys += 1;
+  assert.ok(recoveredKeys >= KEY_COUNT, `${recoveredKeys}`);
+  assert.equal(await kv.get(`key-${recoveredKeys + 1}`), undefined);
+}
+
+async function waitForThreeVoters({ cluster }: Client): Promise<void> {
+  for (;;) {
+    const nodes = await cluster.nodes();
+    assert.ok(
+      nodes.every(({ id }) => id === 1 || id > 3),
+      'node ids must not be reused',
+    );
+    if (nodes.filter(({ role }) => role === 'voter').length === 3) return;
+  }
+}
+
+async function assertRecoveryIsRefused(dir: string, goldenLabel: string): Promise<void> {
+  const refused = await eraft(['recover', '--dir', dir, '--yes']);
+  assert.equal(refused.code, EXIT.usage);
+  const [problem = ''] = (await dryRun(dir)).problems;
+  assertGolden(goldenLabel, maskNumbers(problem));
+  assertMentions(refused.stderr, problem);
+}
+
 test(
   'after two of three nodes are lost under load, the third recovers as a new cluster that other nodes can join',
   { timeout: 180_000 },
   () =>
     withTempDir(async (tempDir) => {
-      const ids = [1, 2, 3];
-      const ports = new Map(
-        await Promise.all(ids.map(async (id) => [id, [await freePort(), await freePort()]] as const)),
-      );
-      // Returns [client port, peer port].
-      const portsOf = (id: number): [number, number] => (ports.get(id) ?? []) as unknown as [number, number];
-      const endpoints = ids.map((id) => `127.0.0.1:${portsOf(id)[0]}`);
-      const peers = ids.map((id) => `${id}=127.0.0.1:${portsOf(id)[1]}`).join(',');
-      const dir = (id: number): string => join(tempDir, `${id}`);
-      const startMember = (id: number, dataDir = dir(id)): Promise<ServerProcess> =>
-        ServerProcess.start(dataDir, ...portsOf(id), '--id', `${id}`, '--peers', peers);
-      const startJoining = (id: number): Promise<ServerProcess> =>
-        ServerProcess.start(dir(id), ...portsOf(id), '--join', endpoints[0] ?? '');
-      const [node1, node2, node3] = (await Promise.all(ids.map((id) => startMember(id)))) as [
-        ServerProcess,
-        ServerProcess,
-        ServerProcess,
-      ];
-
-      // This waits for the cluster to form, which may take longer than the timeout of `oldClient`.
-      const survivor = await Client.connect(endpoints[0] ?? '', { timeoutMs: 30_000 });
-      const oldClient = await Client.connect(endpoints, { timeoutMs: 3_000 });
-      const client = oldClient.as('utf8', 'utf8');
-      let revision = 0;
-      for (let i = 0; i < 200; i++) ({ revision } = await client.put(`key-${i}`, `${i}`, { timeoutMs: 30_000 }));
-      // Wait until node 1 has applied all 200 writes.
-      await survivor.get('key-0', { consistency: 'stale', minRevision: revision });
-      await survivor.close();
-      let nextKeyNumber = 200;
-      const writer = (async () => {
-        for (; ; nextKeyNumber++) await client.put(`key-${nextKeyNumber}`, `${nextKeyNumber}`);
-      })();
-      await Promise.all([node2.stop('SIGKILL'), node3.stop('SIGKILL')]);
-      await assert.rejects(writer, { code: /ERAFT_(TIMEOUT|UNAVAILABLE|OUTCOME_UNKNOWN)/ });
+      const machines = await createMachines(tempDir);
+      const { dir, endpoint, startMember, startJoining } = machines;
+      const { node1, oldClient } = await loseQuorumUnderLoad(machines);
       cpSync(dir(2), join(tempDir, 'old-disk'), { recursive: true });
       for (const id of [2, 3]) rmSync(dir(id), { recursive: true });
-
-      const whileRunning = await eraft(['recover', '--dir', dir(1), '--yes']);
-      assert.equal(whileRunning.code, EXIT.environment, whileRunning.stderr);
-      assert.match(whileRunning.stderr, /ERAFT_DATA_LOCKED/);
-      await node1.stop();
-
-      const before = await dryRun(dir(1));
-      assert.ok(
-        before.lastTerm > 0 && before.lastIndex > 200 && before.clusterId !== null && before.oldDataDir === null,
-      );
-      assert.deepEqual([before.id, before.peers.map(({ id }) => id)], [1, [2, 3]]);
-      // Without --yes, the command only prints the consequences. `assertGolden(label, text)` compares text with the
-      // section `label` of recover.golden.
-      const unconfirmed = await eraft(['recover', '--dir', dir(1)]);
-      assert.equal(unconfirmed.code, EXIT.usage, unconfirmed.stdout);
-      assertGolden('consequences', unconfirmed.stdout.split('\n\n').at(-1) ?? '');
-      assert.match(unconfirmed.stderr, /--yes/);
-      assert.deepEqual(await dryRun(dir(1)), before, 'an unconfirmed recovery must change nothing');
-      const recovered = await eraft(['recover', '--dir', dir(1), '--yes']);
-      assert.equal(recovered.code, EXIT.ok, recovered.stderr);
-      assert.match(recovered.stdout, /before-recovery/);
+      const oldClusterId = await recoverSurvivor(node1, dir(1));
 
       const recoveredNode = await startMember(1); // Started with the same flags as before the recovery.
-      const newClient = await Client.connect(endpoints[0] ?? '', { timeoutMs: 10_000 });
-      assert.notEqual(newClient.clusterId, before.clusterId);
-      const newKv = newClient.as('utf8', 'utf8');
-      let recoveredKeys = 0;
-      while ((await newKv.get(`key-${recoveredKeys}`)) === `${recoveredKeys}`) recoveredKeys += 1;
-      assert.ok(recoveredKeys >= 200, `${recoveredKeys}`);
-      assert.equal(await newKv.get(`key-${recoveredKeys + 1}`), undefined);
+      const newClient = await Client.connect(endpoint(1), { timeoutMs: 10_000 });
+      assert.notEqual(newClient.clusterId, oldClusterId);
+      await assertHasPrefixOfWrites(newClient);
       // Recovery skips 2^32 revisions, so that the new cluster never reuses a revision of the old one.
-      assert.ok((await newKv.put('new', 'x')).revision > 2 ** 32);
+      assert.ok((await newClient.put('new', 'x')).revision > 2 ** 32);
 
-      // A node of the old cluster is rejected by the new one.
+      // The new cluster accepts new nodes, but neither a node nor a client of the old one.
       const oldMember = await startMember(2, join(tempDir, 'old-disk'));
       await oldMember.waitForLog(/ERAFT_WRONG_CLUSTER/);
       await oldMember.stop('SIGKILL');
       await startJoining(2);
       const lastJoiner = await startJoining(3);
-      for (;;) {
-        const nodes = await newClient.cluster.nodes();
-        assert.ok(
-          nodes.every(({ id }) => id === 1 || id > 3),
-          'node ids must not be reused',
-        );
-        if (nodes.filter(({ role }) => role === 'voter').length === 3) break;
-      }
-      // A client of the old cluster is rejected by the new one.
-      await assert.rejects(client.put('late', 'x'), { code: 'ERAFT_WRONG_CLUSTER' });
+      await waitForThreeVoters(newClient);
+      await assert.rejects(oldClient.put('late', 'x'), { code: 'ERAFT_WRONG_CLUSTER' });
 
-      // Node 4 now uses dir(2), and node 5 uses dir(3). Recovery is rejected for node 5, because it was removed. It is
-      // also rejected for node 1, because its peer, node 4, still runs.
+      // Node 4 now uses dir(2) and keeps running. Node 5 uses dir(3).
       await newClient.cluster.remove(5, { force: true });
       await lastJoiner.waitForLog(/ERAFT_IDENTITY_MISMATCH|"event":"removed"/);
       await Promise.all([lastJoiner.stop(), recoveredNode.stop()]);
-      for (const [id, label] of [
-        [3, 'removed replica'],
-        [1, 'majority is alive'],
-      ] as const) {
-        const refused = await eraft(['recover', '--dir', dir(id), '--yes']);
-        assert.equal(refused.code, EXIT.usage);
-        const [problem = ''] = (await dryRun(dir(id))).problems;
-        assertGolden(label, maskNumbers(problem));
-        assertMentions(refused.stderr, problem);
-      }
+      await assertRecoveryIsRefused(dir(3), 'removed replica');
+      await assertRecoveryIsRefused(dir(1), 'majority is alive');
       await oldClient.close();
       await newClient.close();
     }),
@@ -283,7 +299,8 @@ test('a survivor that has confirmed a change to users, but lacks it in its log, 
   withTempDir(async (dir) => {
     await createFilledStore(dir);
     const storage = await openStorage({ dir, onProgress: () => undefined });
-    storage.usersFile.saveUsers(2 ** 50, Buffer.from('{}'));
+    storage.usersFile.saveUsers(/* a revision beyond the log */ 2 ** 50, Buffer.from('{}'));
     await storage.close();
     await assert.rejects(Store.recover({ dir, confirm: () => true }), { code: 'ERAFT_CONFIG' });
+    assert.ok(await Store.recover({ dir, force: true, confirm: () => true }));
   }));

@@ -67,8 +67,8 @@ fn many_appends_to_one_large_value_keep_one_copy_in_memory() {
     let record = db.append_to_log(&[appends(), appends()]);
     db.execute_records(&record, WITHOUT_REPLIES).unwrap();
 
-    // The apply batch is still *open*: executed, but not written. In its memory, one copy of the
-    // value takes 0.9 MB, and the bookkeeping of the 20,000 appends about 1 MB.
+    // In the open apply batch, one copy of the value takes 0.9 MB, and the bookkeeping of the
+    // 20,000 appends about 1 MB.
     let apply_batch_bytes = db.store().apply_states.open_bytes(GROUP);
     assert!(apply_batch_bytes < 2_000_000, "{apply_batch_bytes}");
     db.write_buffered_changes().unwrap();
@@ -101,7 +101,7 @@ fn conditions_on_a_large_value_count_towards_the_cost_budget() {
 }
 
 /// Returns a batch with 16 identical range deletions, the most that one batch may hold. Each is
-/// limited to 10,000 keys, more than these tests write. Without a limit, a deletion would be
+/// limited to 10,000 keys, more than its callers write. Without a limit, a deletion would be
 /// rejected as soon as its record has cost 8 MiB.
 fn sixteen_deletions_from(first: &[u8]) -> Batch {
     Batch::each(0..16, |batch, _| {

@@ -16,7 +16,7 @@ function delayDataTo({ sim }: ShardedHarness, node: number): void {
 
 async function assertReadyOnlyWithData(harness: ShardedHarness, id: number): Promise<void> {
   await harness.runUntil(() => isReady(harness, id), `node ${id} to be ready`, 20_000);
-  for (const { groupId, appliedIndex } of harness.sim.node(id).multiRaft?.replicas ?? []) {
+  for (const { groupId, appliedIndex } of harness.sim.node(id).multiRaft?.replicas ?? assert.fail()) {
     const leader = harness.sim.node(id).multiRaft?.shardMap.find(groupId)?.leader || harness.sim.leader();
     const leaderApplied = harness.sim.node(leader).multiRaft?.find(groupId)?.appliedIndex ?? 0;
     // The addition of a node commits up to two more entries while the node catches up.
