@@ -28,7 +28,7 @@ test('docs/internals/protocol.md lists every frame kind with its number', () => 
   // Finds the table cells `| <number> | <frame name> `, with the names as the document spells them.
   const matches = [
     ...PROTOCOL_DOC.matchAll(
-      /\| (\d+) \| (?:hello|bundle|cross-shard snapshot|users|watch|cancel watch|consistency|events|changes|write|read|scan|status|close read snapshot|backup|compact|compacted|change members|members|shards|shard map|place shards|configuration|welcome|written|values|page|read snapshot closed|leader \(unsolicited\)|error) /g,
+      /\| (\d+) \| (?:hello|bundle|cross-shard snapshot|users|watch|cancel watch|consistency|events|changes|write|read|scan|status|close read snapshot|backup|compact|compacted|change members|members|shards|shard map|place shards|shard layout|welcome|written|values|page|read snapshot closed|leader \(unsolicited\)|error) /g,
     ),
   ];
   const kinds = matches.map((match) => Number(match[1]));
