@@ -175,9 +175,10 @@ test(
 );
 
 /** Creates a standalone store with 100 keys in `dir`. */
-async function createFilledStore(dir: string): Promise<void> {
+async function createFilledStore(dir: string, splitKey?: string): Promise<void> {
   const store = await Store.open({ dir });
   for (let i = 0; i < 100; i++) await store.put(`key-${i}`, 'x'.repeat(10_000));
+  if (splitKey !== undefined) await store.cluster.split(splitKey, { force: true });
   await store.close();
 }
 
@@ -280,12 +281,9 @@ test('a corrupt log is recovered only with --force, and is unchanged until the r
 
 test('a survivor whose corrupt log names a shard that its store lacks is recovered up to the corruption', () =>
   withTempDir(async (dir) => {
-    await createFilledStore(dir);
-    {
-      await using store = await Store.open({ dir });
-      await store.cluster.split('key-5', { force: true });
-    }
-    await countKeys(dir); // writes a checkpoint that lists the new shards
+    await createFilledStore(dir, /* splitKey */ 'key-5');
+    // This writes a checkpoint that lists the new shards. A whole node might also compact the flushed entries.
+    await (await openStorage({ dir, onProgress: () => undefined })).close();
     rmSync(join(dir, 'store'), { recursive: true });
     corruptLog(dir);
     await assert.rejects(Store.recover({ dir, confirm: () => true }), { code: 'ERAFT_DATA_DAMAGED' });
