@@ -83,9 +83,9 @@ export async function inspectSurvivor(
   const problems: string[] = [];
   if (isRemoved) problems.push('this node was removed from the cluster, so its data may be outdated');
   for (const corruption of new Set(storage.recoveredGroups().map(({ damaged }) => damaged?.description))) {
-    // The description names only the damaged entries, but the repair has also dropped the intact ones after them.
+    // A corruption's description names only the damaged entries, but the repair also drops the intact ones after them.
     if (corruption !== undefined)
-      problems.push(`its log is damaged, and all writes after its last index are lost: ${corruption}`);
+      problems.push(`its log may lack acknowledged writes, and all after its last index are lost: ${corruption}`);
   }
   const { usersFile } = storage;
   const lastRevision = Math.max(metaGroupState.nextRevision - 1, metaGroupState.appliedRevision);
