@@ -126,7 +126,7 @@ test('the log that is retained for a recovering follower causes no flush, and sh
   assert.deepEqual(events, ['compact 1', 'flush', 'compact 2']);
 });
 
-test('a damaged replica keeps only as much log as its node may have without a store', () => {
+test("a damaged replica keeps entries that no member is known to need only while its node's logs are small", () => {
   for (const [entryBytes, fileBytes, diskFull, isCompacted] of [
     [900, 1_000, false, false],
     [900, 1_000, true, true],
