@@ -6,7 +6,7 @@
 //          a user.
 // Why:     `auth` is an option of the node, not part of the replicated data. A user table that is not loaded yet,
 //          unreadable, or missing from a backup is treated as empty.
-// Assumes: whoever can reach the IPC socket, which needs no credentials, can also read the data directory.
+// Assumes: a process that can reach the IPC socket, which needs no credentials, can also read the data directory.
 // Limits:  a partitioned node may miss a revocation, which then does not report success (see user-refresher.ts). With
 //          `maxAgeMs`, users are allowed only stale reads and status requests unless a quorum has confirmed the table
 //          within `maxAgeMs`.
