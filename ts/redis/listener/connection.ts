@@ -648,9 +648,12 @@ export class RedisConnection implements SessionConnection {
   #sendReadyReplies(): void {
     let text = '';
     let count = 0;
-    for (const { reply, body } of this.#replySlots) {
+    for (const slot of this.#replySlots) {
+      const { reply, body } = slot;
       if (reply === undefined || text.length > UNFLUSHED_PAUSE_BYTES) break;
       text += reply;
+      // A slot in V8's old generation would keep its reply alive until the next major garbage collection.
+      slot.reply = '';
       count++;
       if (body === undefined) continue;
       this.#writer.write(text);

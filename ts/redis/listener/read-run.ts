@@ -139,21 +139,30 @@ export class ReadRun implements CommandRun {
   }
 
   #continueAfter(step: Step, output: RunOutput): void {
-    if (step === undefined && this.requests.length === 0) output.finish(this.#text);
+    if (step === undefined && this.requests.length === 0) output.finish(this.#takeText());
     else this.#awaitNextStep(step, output).catch((error) => this.#flush(output).fail(error));
   }
 
   async #awaitNextStep(step: Step, output: RunOutput): Promise<void> {
     await step;
     if (this.requests.length > 0 && (await this.#flush(output).whenReady())) this.start(output);
-    else output.finish(this.#text);
+    else output.finish(this.#takeText());
   }
 
   /** Sends the collected replies, and returns `output`. */
   #flush(output: RunOutput): RunOutput {
-    output.send(this.#text);
-    this.#text = '';
+    output.send(this.#takeText());
     return output;
+  }
+
+  /**
+   * Removes the collected replies from the run, and returns them. A run that has waited may be in V8's old generation.
+   * Even as garbage, it would keep its text alive, and make each minor garbage collection copy it.
+   */
+  #takeText(): Reply {
+    const text = this.#text;
+    this.#text = '';
+    return text;
   }
 
   #tryBatch(request: ShardRequest, output: RunOutput): boolean {
