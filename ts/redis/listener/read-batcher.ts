@@ -25,6 +25,11 @@ import type { TimeSlicer } from './time-slicer.js';
 
 /** The output of one native call. It has room for the largest value, in addition to the smaller replies before it. */
 const OUTPUT_BYTES = 1.5 * LIMITS.valueBytesMax;
+/**
+ * The reply bytes that one native call should return. Each byte is copied several times on its way to the socket, which
+ * is slower if the replies of a call do not fit into the CPU's L2 cache.
+ */
+const OUTPUT_BYTES_TARGET = 128 * KiB;
 /** The input of one native call, after which a batch checks its time slice and its user's fair share again. */
 const INPUT_BYTES = 128 * KiB;
 /**
@@ -53,6 +58,8 @@ export class ReadBatcher {
   readonly #output = Buffer.alloc(OUTPUT_BYTES);
   /** The batches that accept further reads, by user and group. No map is empty. */
   readonly #open = new Map<FairShare | undefined, Map<number, BatchedRead[]>>();
+  /** The most reads in the next call. They reach `OUTPUT_BYTES_TARGET` if their replies are like the previous ones. */
+  #callReadsMax = CALL_READS_MAX;
 
   /** @param reader - Without it, every read is sent as a request. */
   constructor(reader: BatchReader | undefined, clock: Clock, timeSlicer: TimeSlicer) {
@@ -118,9 +125,10 @@ export class ReadBatcher {
       if (results[i] !== undefined && barrier === undefined)
         this.#reader?.countRead(group, bodies[i] as Buffer, (batch[i] as BatchedRead).reads.commands.keyCount);
     }
-    if (written > 0) return results;
     // The replica cannot be read now, or the first read is too large to encode.
-    return new Array<undefined>(Math.max(1, bodies.length)).fill(undefined);
+    if (written === 0) return new Array<undefined>(Math.max(1, bodies.length)).fill(undefined);
+    this.#callReadsMax = Math.min(Math.ceil((OUTPUT_BYTES_TARGET * results.length) / written), CALL_READS_MAX);
+    return results;
   }
 
   /** Encodes as many of the first reads as fit into a call. */
@@ -130,7 +138,7 @@ export class ReadBatcher {
     let end = 0;
     for (const { reads } of batch) {
       const length = redisReadBatchBytes(reads);
-      if (end + paddedReadBytes(length) > INPUT_BYTES || bodies.length === CALL_READS_MAX) break;
+      if (end + paddedReadBytes(length) > INPUT_BYTES || bodies.length === this.#callReadsMax) break;
       const body = new BufferView(buffer, byteOffset + end + BATCH_HEADER_BYTES, length);
       putU32(this.#input, end, length);
       writeRedisReadBatch(body, reads, logTime);
