@@ -93,19 +93,18 @@ async function listFiles(dir) {
 }
 
 const generated = await generate();
+const directories = [TYPESCRIPT, TEST_TYPESCRIPT, REDIS_TYPESCRIPT, RUST, REDIS_RUST];
+const existing = (await Promise.all(directories.map(listFiles))).flat();
+const leftovers = existing.filter((path) => !generated.has(path) && !path.endsWith('/mod.rs'));
 if (process.argv.includes('--check')) {
-  const stale = [];
+  const stale = [...leftovers];
   for (const [path, text] of generated) if ((await readFile(path, 'utf8').catch(() => '')) !== text) stale.push(path);
-  const directories = [TYPESCRIPT, TEST_TYPESCRIPT, REDIS_TYPESCRIPT, RUST, REDIS_RUST];
-  for (const path of (await Promise.all(directories.map(listFiles))).flat()) {
-    if (!generated.has(path) && !path.endsWith('/mod.rs')) stale.push(path);
-  }
   if (stale.length > 0) {
     process.stderr.write(`generated code differs from proto/; run npm run proto:\n  ${stale.join('\n  ')}\n`);
     process.exitCode = 1;
   }
 } else {
-  for (const dir of [TYPESCRIPT, TEST_TYPESCRIPT]) await rm(dir, { recursive: true, force: true });
+  for (const path of leftovers) await rm(path);
   for (const [path, text] of generated) {
     await mkdir(dirname(path), { recursive: true });
     await writeFile(path, text);
