@@ -192,6 +192,17 @@ for (const [name, settings] of Object.entries(ROUTES))
     assert.deepEqual([...seen.proxied], settings.proxied);
   });
 
+for (const [endpoint, NO_PROXY] of [
+  ['https://127.0.0.1', '127.0.0.1:443'],
+  ['http://127.0.0.1', '127.0.0.1:80'],
+] as const)
+  test(`NO_PROXY=${NO_PROXY} exempts an endpoint that uses this port by default`, async () => {
+    const target = await openWith({ endpoint, env: { HTTP_PROXY: PROXY, NO_PROXY } });
+    // No S3 server listens on that port, and only the proxy would lead to one.
+    await assert.rejects(target.put('eraft.object', [Buffer.from('small')]), { code: 'ERAFT_IO' });
+    assert.deepEqual([...seen.proxied], []);
+  });
+
 const amazon = (name: string): string => `https://backups.${name}.amazonaws.com`;
 const PATH_STYLE = `${NAMED}/backups`;
 const ADDRESSES: Record<string, [Settings, base: string, region?: string]> = {

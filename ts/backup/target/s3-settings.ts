@@ -124,7 +124,7 @@ function variableInUse(lowerCase: string): string | undefined {
 }
 
 /** Returns whether NO_PROXY names the host or one of its parent domains, with or without the port. */
-function isExempt({ hostname, port }: Request): boolean {
+function isExempt({ protocol, hostname, port = protocol === 'https:' ? 443 : 80 }: Request): boolean {
   const entries = (process.env.no_proxy || process.env.NO_PROXY || '').toLowerCase().split(',');
   const names = [`.${hostname}`, `.${hostname}:${port}`];
   return entries
