@@ -1,9 +1,9 @@
 //! The integration tests, in one binary so that RocksDB is linked once. Select tests by module
 //! path, for example `cargo test wal::crash`.
 //!
-//! The tests run concurrently in one process. Name in-memory disks with
-//! `support::engines::disk_name`, and do not change process-wide state such as environment
-//! variables or resource limits.
+//! The tests run concurrently in one process. An engine's in-memory disk needs a unique name, which
+//! `DataDir::in_memory` provides. Do not change process-wide state such as environment variables or
+//! resource limits.
 
 mod command;
 mod engine;

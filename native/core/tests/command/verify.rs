@@ -396,7 +396,7 @@ fn invalid_reads_are_rejected() {
     );
     let too_many_keys = vec![&b"k"[..]; limits::READ_KEYS_MAX + 1];
     assert_eq!(read_error(&too_many_keys), Some(BATCH_TOO_LARGE));
-    assert!(parse_read(b"garbage").is_err());
+    assert_eq!(error_of(parse_read(b"garbage")), Some(BAD_REQUEST));
 }
 
 #[test]
@@ -423,7 +423,7 @@ fn invalid_scans_are_rejected() {
     );
     let arbitrary_length = 16;
     let not_a_scan = &encode_read_request(&[b"x"])[..arbitrary_length];
-    assert!(parse_scan(not_a_scan).is_err());
+    assert_eq!(error_of(parse_scan(not_a_scan)), Some(BAD_REQUEST));
 }
 
 prop_compose! {

@@ -8,7 +8,8 @@ use crate::support::batches::GROUP;
 use crate::support::data_dirs::DataDir;
 use crate::support::engines::error_code;
 use crate::support::snapshot_files::parse_snapshot;
-use crate::support::test_engine::{TestEngine, incompressible_bytes, key, put};
+use crate::support::stores::incompressible_bytes;
+use crate::support::test_engine::{TestEngine, key, put};
 
 /// The engine's fixed limit.
 const OPEN_STREAMS_MAX: usize = 8;
@@ -20,7 +21,7 @@ fn apply_large_entries(engine: &mut TestEngine, count: u64) {
         let index = engine.last_log_index() + 1;
         engine.append_durably(put(
             key(index),
-            incompressible_bytes(50_000, /* seed */ index),
+            incompressible_bytes(/* seed */ index, 50_000),
         ));
     }
     engine.apply_whole_log();
@@ -127,7 +128,8 @@ fn open_streams_do_not_block_a_shutdown() {
     engine.close_without_flush();
 }
 
-/// A backup can take hours. Installs and removals take their turns like the archive here.
+/// A backup can take hours, so the engine alternates between its reads and other snapshot work. The
+/// archive stands for all such work, which includes installs and replica removals.
 #[test]
 fn a_busy_backup_stream_does_not_starve_an_archive() {
     let engine = engine_with_large_entries(20);

@@ -140,11 +140,17 @@ fn a_failed_store_write_is_retried_without_losing_data() {
         let text = failure_count.to_string();
         let applied_before = engine.applied_index();
         append_and_execute(&mut engine, put("before the failure", &text));
+        let failing_index = engine.last_log_index();
+        // These entries are appended now, because `append_durably` would also run the retries.
+        let put_index = engine.append_durably(put("during the retries", &text));
+        let last_index =
+            engine.append_durably(Batch::new().append_to_value(b"history", text.as_bytes()));
+
         engine.dir.fail_next_store_writes(failure_count);
         // The first attempt fails on the calling thread, which leaves the retries to the apply
         // thread.
         assert_eq!(
-            engine.start_apply_up_to(engine.last_log_index(), DiscardResults),
+            engine.start_apply_up_to(failing_index, DiscardResults),
             QueuedForApplyThread
         );
         for _failing_retry in 1..failure_count {
@@ -154,18 +160,11 @@ fn a_failed_store_write_is_retried_without_losing_data() {
         assert_eq!(engine.applied_index(), applied_before);
 
         // A put reads nothing, so it can be executed while the failed write is pending.
-        append_and_execute(&mut engine, put("during the retries", &text));
+        assert_eq!(engine.start_execute_up_to(put_index), DoneOnCallingThread);
         // `append_to_value` reads the store, so it must wait until a retry has succeeded.
-        let last_index =
-            engine.append_durably(Batch::new().append_to_value(b"history", text.as_bytes()));
-        // `append_durably` calls `step`, so that may have happened already.
-        let is_write_pending = engine.applied_index() == applied_before;
-        let execution = engine.start_execute_up_to(last_index);
-        if is_write_pending {
-            assert_eq!(execution, QueuedForApplyThread);
-        }
+        assert_eq!(engine.start_execute_up_to(last_index), QueuedForApplyThread);
         engine.run_until_idle();
-        assert_eq!(engine.take_indexes_of_results(), [last_index]);
+        assert_eq!(engine.take_indexes_of_results(), [put_index, last_index]);
 
         engine.apply_whole_log();
         assert_eq!(engine.applied_index(), last_index);

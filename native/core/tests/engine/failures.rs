@@ -1,8 +1,8 @@
 //! Some errors *fail* the storage engine, which stops it until a restart: unknown entry kinds, disk
 //! errors and panics. Others only reject one request: overload and invalid input.
 //!
-//! A failed engine rejects further work with `ErrorCode::Failed`, and its status has the
-//! `wire_code` of the original error.
+//! A failed engine rejects further work with `ErrorCode::Failed`, and `failure` returns the
+//! original error.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -67,7 +67,6 @@ fn a_failed_wal_write_fails_the_engine() {
     engine.run_until_idle();
 
     assert!(!engine.is_durable(wal_write));
-    assert_eq!(engine.failure().unwrap().code, ErrorCode::Failed);
     assert_error(
         &engine.failure().unwrap(),
         ErrorCode::Failed,

@@ -87,9 +87,10 @@ fn a_missing_or_corrupted_snapshot_is_rejected_without_changing_state() {
         "the snapshot has not been received"
     );
 
+    let arbitrary_offset = 30;
     for number in 0..snapshot.parts.len() {
         let mut corrupted = snapshot.clone();
-        corrupted.parts[number][30] ^= 1;
+        corrupted.parts[number][arbitrary_offset] ^= 1;
         assert_eq!(
             error_code(follower.receive_parts(&corrupted, number + 1)),
             ErrorCode::DataDamaged
@@ -193,7 +194,6 @@ fn a_failed_write_aborts_a_transfer_but_a_failed_flush_fails_the_engine() {
         ErrorCode::Failed,
         Cause::SnapshotInstallFailed,
     );
-    assert_eq!(follower.failure().unwrap().code, ErrorCode::Failed);
 
     let own_last_index = follower.last_log_index();
     let follower = follower.restart();
@@ -243,6 +243,7 @@ fn an_aborted_transfer_does_not_leave_the_disk_reported_as_full() {
     );
 
     follower.dir.free_store_disk();
+    // The engine checks for free space once per second.
     follower.set_clock_ms_and_run(2_000);
     assert!(!follower.poll().disk_full && !follower.has_failed());
 }

@@ -19,6 +19,9 @@ fn engine_with_one_entry() -> TestEngine {
     engine
 }
 
+/// Discarding a store lists its groups as *missing* until snapshots replace their state. A
+/// maintenance pass during the discard may still see the old store, which has that state, and must
+/// not take the groups off the list.
 #[test]
 fn the_groups_of_an_undamaged_store_that_is_discarded_stay_missing() {
     for _ in 0..REPETITIONS {

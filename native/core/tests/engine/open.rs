@@ -226,6 +226,9 @@ fn a_wal_older_than_the_store_is_rejected() {
     assert_error(&dir.open_error(), ErrorCode::DataDamaged, cause);
 }
 
+/// When RocksDB opens, it deletes the SST files that its manifest does not list. They may be the
+/// only copy of the data if the manifest was truncated. Only an intact log can rule that out, so
+/// the engine otherwise keeps them in `store/unlisted`.
 #[test]
 fn a_table_that_the_manifest_does_not_list_is_kept_only_if_the_log_is_corrupt() {
     for is_corrupt in [false, true] {
@@ -393,8 +396,10 @@ fn forge_store_format(path: &Path, version: u32, families: &[&str]) {
 
 #[test]
 fn a_store_of_another_format_is_refused_without_changing_any_data() {
+    // A store of another version may also have other column families.
+    let much_older_version = 5;
     for (version, families) in [
-        (5, &[][..]),
+        (much_older_version, &[][..]),
         (FORMAT_VERSION - 1, &[CHANGE_LOG_FAMILY]),
         (FORMAT_VERSION + 1, &[CHANGE_LOG_FAMILY]),
         (FORMAT_VERSION + 1, &[CHANGE_LOG_FAMILY, "unknown"]),
@@ -425,8 +430,10 @@ fn a_wal_of_another_format_is_refused_without_changing_any_file() {
     assert_eq!(file_checksums(dir.path()), before);
 }
 
+/// Each half of the users file holds one copy of the table. Opening rewrites both copies.
 #[test]
-fn the_saved_users_survive_damage_to_either_copy() {
+fn the_saved_users_survive_damage_to_either_copy_but_not_to_both() {
+    const REVISION_OFFSET: usize = 8;
     let dir = closed_dir_without_entries();
     for revision in [1, 2] {
         let table = b"table".to_vec();
@@ -437,13 +444,14 @@ fn the_saved_users_survive_damage_to_either_copy() {
     for half in [0, 1] {
         let mut bytes = fs::read(dir.join("users")).unwrap();
         let start_of_copy = half * bytes.len() / 2;
-        bytes[start_of_copy + 8] ^= 4;
+        bytes[start_of_copy + REVISION_OFFSET] ^= 4;
         fs::write(dir.join("users"), bytes).unwrap();
         assert_eq!(
             dir.open().saved_users(|users| users.revision).unwrap(),
             Some(2)
         );
     }
+    // A file without an intact copy yields an empty table, whereas a missing file yields `None`.
     fs::write(dir.join("users"), b"").unwrap();
     assert_eq!(
         dir.open().saved_users(|users| users.table.len()).unwrap(),

@@ -10,8 +10,9 @@ use crate::support::data_dirs::DataDir;
 use crate::support::engine_requests::{
     READ_HEADER_BYTES, ReadData, read_request, send_reads, with_read_header,
 };
+use crate::support::stores::incompressible_bytes;
 use crate::support::test_engine::ResultMode::KeepResults;
-use crate::support::test_engine::{TestEngine, incompressible_bytes, key, put};
+use crate::support::test_engine::{TestEngine, key, put};
 
 const KEY_COUNT: u64 = 300;
 
@@ -22,7 +23,7 @@ fn stored_value(number: u64) -> Vec<u8> {
     } else {
         1_000
     };
-    incompressible_bytes(length, number)
+    incompressible_bytes(/* seed */ number, length)
 }
 
 /// Returns a closed directory, so that the next engine starts with empty caches.
@@ -40,7 +41,7 @@ fn scattered(first: u64, count: u64) -> impl Iterator<Item = u64> {
 }
 
 #[test]
-fn a_read_from_memory_answers_a_miss_with_an_empty_frame_and_no_response() {
+fn a_read_from_memory_answers_a_miss_with_only_a_header_and_no_response() {
     let mut engine = cold_dir().open();
     engine.append_and_apply(put("cached", "1"));
     let requests = [read_request(7, &[key(151)]), read_request(8, &["cached"])].concat();
@@ -140,5 +141,6 @@ fn prefetching_changes_neither_results_nor_the_state() {
 
     assert!(apply_conditional_writes(&mut prefetching) == expected);
     assert_eq!(prefetching.state_hash(), plain.state_hash());
+    // The flag is set only while entries are prefetched, which a stepped engine never does.
     assert!(!plain.poll().is_apply_reading_disk);
 }

@@ -3,6 +3,7 @@
 
 use eraft_core::engine::Output::{NeedsBytes, Written};
 use eraft_core::engine::{EngineError, ErrorCode, Output};
+use eraft_core::store::CACHED_HEADER_BYTES;
 
 use crate::support::batches::{Batch, GROUP, parse_records};
 use crate::support::data_dirs::DataDir;
@@ -337,7 +338,7 @@ fn a_cache_lookup_never_reads_the_disk() {
     );
     assert_eq!(
         engine.look_up_in_cache_with_buffer(key(1), &mut [0; 3]),
-        CacheLookup::NeedsBufferOf(16 + 5)
+        CacheLookup::NeedsBufferOf(CACHED_HEADER_BYTES + b"12345".len())
     );
     assert_eq!(engine.look_up_in_cache(key(2)), CacheLookup::Absent);
 }

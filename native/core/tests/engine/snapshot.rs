@@ -8,7 +8,8 @@ use crate::support::data_dirs::DataDir;
 use crate::support::engines::{MIB, error_code};
 use crate::support::install_fixtures::{empty_follower, leader, outdated_follower};
 use crate::support::snapshot_files::parse_snapshot;
-use crate::support::test_engine::{TestEngine, incompressible_bytes, key, put, value};
+use crate::support::stores::incompressible_bytes;
+use crate::support::test_engine::{TestEngine, key, put, value};
 
 /// `apply_large_entries` cycles through this many keys.
 const KEY_COUNT: u64 = 40;
@@ -28,7 +29,7 @@ fn apply_large_entries(engine: &mut TestEngine, count: u64) {
     for n in 0..count {
         engine.append_and_apply(put(
             key(n % KEY_COUNT),
-            incompressible_bytes(100_000, /* seed */ n),
+            incompressible_bytes(/* seed */ n, 100_000),
         ));
     }
 }

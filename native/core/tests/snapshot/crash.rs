@@ -269,7 +269,8 @@ fn an_install_is_atomic_under_a_crash_after_any_part() {
     }
 }
 
-/// The faults of the file system do not reach RocksDB, whose disk has its own.
+/// RocksDB's files are on a separate in-memory disk, so the file system faults of the tests above
+/// do not affect them. This test fails RocksDB's writes and flushes instead.
 #[test]
 fn an_install_is_atomic_under_a_failure_of_the_store_at_any_step() {
     let leader = Leader::after(SMALL);

@@ -79,9 +79,9 @@ struct Row {
 
 /// Returns a row with a short, compressible value.
 fn row(number: u8) -> Row {
-    // The store puts this prefix before the key of each key-value pair.
-    const DATA_KEY_PREFIX: [u8; 3] = [3, 0, 0];
-    let key = [&DATA_KEY_PREFIX, format!("key-{number:04}").as_bytes()].concat();
+    // The first byte marks a row with a client's key. The rest is arbitrary.
+    const KEY_PREFIX: [u8; 3] = [3, 0, 0];
+    let key = [&KEY_PREFIX, format!("key-{number:04}").as_bytes()].concat();
     let arbitrary_bytes = [1, number];
     let compressible_bytes = [0; 7];
     let value = [&arbitrary_bytes[..], &compressible_bytes].concat();

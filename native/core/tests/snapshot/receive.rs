@@ -41,7 +41,7 @@ fn snapshot_with_id(id: u8) -> Snapshot {
         id: [id; 16],
         ..leader().export_snapshot().header
     };
-    // The second row is stored in two parts.
+    // The second row is large, so the store keeps its body under a separate key.
     let rows = [(b"a", 10), (b"b", 20_000), (b"c", 10)];
     encode(
         header,
@@ -323,7 +323,8 @@ fn a_lack_of_space_is_reported_as_temporary_while_another_transfer_uses_the_disk
         ..snapshot_with_id(2)
     };
     engine.receive_parts(&snapshot, 2).unwrap();
-    // The first announcement cancels the other transfer.
+    // The first refused announcement cancels the running transfer, so the second is refused while
+    // no other transfer uses the disk.
     for code in [ErrorCode::Overloaded, ErrorCode::DiskFull] {
         assert_eq!(error_code(engine.receive_announcement(&huge)), code);
     }

@@ -1,5 +1,6 @@
 //! Tests how the pages of change logs are stored: in the blob files of their own column family,
-//! which must stay consistent with the other rows and must not keep deleted pages.
+//! which must stay consistent with the other rows and must not keep deleted pages. A *page*
+//! here is a row with a fixed-size piece of a change log, not a page that a watcher receives.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -65,7 +66,8 @@ fn after_a_crash_the_pages_match_the_state_whatever_started_the_last_flush() {
     let db = shards.store().raw_db();
     db.compact_range::<&[u8], &[u8]>(None, None);
     shards.crash_and_replay();
-    assert_eq!(shards.store().flushed_index(GROUP), before.0.index);
+    let (applied_before, _checksum) = &before;
+    assert_eq!(shards.store().flushed_index(GROUP), applied_before.index);
     assert_eq!(shards.checksum_of(GROUP), before);
 }
 
@@ -105,7 +107,10 @@ fn the_pages_of_a_removed_group_are_deleted_even_after_a_crash() {
 fn pages_are_found_as_orphans_when_their_keyspace_has_no_other_rows() {
     let mut shards = ShardedStore::new();
     let staged = shards.store().create_staged_state();
-    let page = ([&b"\x02x"[..], &[0; 8]].concat(), vec![0; 100]);
+    // A page's key is this prefix (see src/store/db/keys.rs), followed by the page's number.
+    const PAGE_KEY_PREFIX: &[u8] = b"\x02x";
+    let page_key = [PAGE_KEY_PREFIX, &0u64.to_be_bytes()].concat();
+    let page = (page_key, vec![0; 100]);
     shards.stage_rows(&staged, &[page]).unwrap();
     shards.flush();
     shards.crash_and_replay();
@@ -121,6 +126,7 @@ fn pages_are_written_once_and_their_files_are_deleted_when_recording_stops() {
     shards.watch_from_now(GROUP);
     for _ in 0..2 {
         overwrite(&mut shards, GROUP, 128);
+        // The 8 MiB are in two memtables: that of the keys, and that of the pages.
         let flusher = &shards.store().flusher;
         assert!(flusher.unflushed_bytes() >= 16 * MIB);
         assert!(flusher.largest_memtable_bytes() < 16 * MIB);

@@ -226,15 +226,17 @@ fn a_distant_deletion_does_not_prevent_reclaiming_a_large_one() {
     assert!(is_reclaim_due_at_second(&db, 20));
 }
 
+/// A store is *small* while its files take at most half of the block cache. RocksDB's option
+/// `prepopulate_block_cache` then puts the blocks of each new file into the cache.
 #[test]
 fn flushed_and_compacted_rows_stay_in_memory_while_the_store_is_small() {
     let mut db = DiskStore::new();
-    let options_contain = |db: &DiskStore, text: &str| {
+    let has_prepopulation_mode = |db: &DiskStore, mode: &str| {
         let paths = db.dir.path().read_dir().unwrap();
         let paths = paths.map(|entry| entry.unwrap().path());
         let newest = paths.filter(|path| path.to_str().unwrap().contains("/OPTIONS-"));
         let options = std::fs::read_to_string(newest.max().unwrap()).unwrap();
-        options.contains(&format!("prepopulate_block_cache={text}"))
+        options.contains(&format!("prepopulate_block_cache={mode}"))
     };
     db.apply(Batch::each(100..600, |batch, n| {
         batch.put(format!("k{n}").as_bytes(), &[b'v'; 100])
@@ -242,11 +244,11 @@ fn flushed_and_compacted_rows_stay_in_memory_while_the_store_is_small() {
     db.store.flush().unwrap();
     let read = db.store.get_from_memory(GROUP, b"k350");
     assert_eq!(read, MemoryRead::Found([b'v'; 100].into()));
-    db.store.adjust_compactions(0);
-    assert!(options_contain(&db, "kFlushAndCompaction"));
+    db.store.adjust_compactions(/* now_ms */ 0);
+    assert!(has_prepopulation_mode(&db, "kFlushAndCompaction"));
 
     db.write_8_mib("a");
     db.store.flush().unwrap();
-    db.store.adjust_compactions(1);
-    assert!(options_contain(&db, "kDisable"));
+    db.store.adjust_compactions(/* now_ms */ 1);
+    assert!(has_prepopulation_mode(&db, "kDisable"));
 }

@@ -85,12 +85,12 @@ fn downtime_is_credited_once_across_crashes_and_splits() {
     let deleted_count = shards.delete_expired_keys(CHILD);
     assert_eq!(deleted_count, 0);
     assert!(set_clock_and_list_keys(shards, CHILD, NOON + 10_100).is_empty());
+    // A clock that goes back does not revive the key.
+    assert!(set_clock_and_list_keys(shards, CHILD, NOON - HOUR).is_empty());
 
     // An expired key is invisible at once, but deleted separately.
     let deleted_count = shards.delete_expired_keys(CHILD);
     assert_eq!(deleted_count, 1);
-    // A clock that goes back does not revive the key.
-    assert!(set_clock_and_list_keys(shards, CHILD, NOON - HOUR).is_empty());
 }
 
 /// Only time that has certainly passed counts: from the `latest` of one reading to the `earliest`

@@ -214,7 +214,8 @@ fn put_expired_keys(shards: &mut ShardedStore, keys: std::ops::Range<u32>) {
     shards.advance_time(GROUP, 1);
 }
 
-/// Returns the keys that the searches of one sweep find, without deleting them.
+/// Returns the keys that one *sweep* finds, without deleting them. A sweep is a series of searches
+/// that each continue after the previous one, until one finds fewer keys than it wanted.
 fn sweep(shards: &ShardedStore) -> Vec<Vec<u8>> {
     const KEYS_WANTED: usize = 256;
     let mut keys = Vec::new();
@@ -241,6 +242,8 @@ fn the_next_sweep_finds_keys_whose_deletion_was_lost() {
     assert_eq!(sweep(&shards), each_key_once);
 }
 
+/// The store normally asks for a flush after 32,768 RocksDB tombstones, and each expired key leaves
+/// two. It postpones that flush until a second passes in which few keys are deleted.
 #[test]
 fn a_mass_expiry_asks_for_a_flush_only_when_it_has_ended() {
     let mut shards = ShardedStore::new();
@@ -251,6 +254,8 @@ fn a_mass_expiry_asks_for_a_flush_only_when_it_has_ended() {
     assert!(shards.store().flusher.poll_deletions(/* now_ms */ 1_000));
 }
 
+/// The five rounds leave 50,000 RocksDB tombstones. They are no mass expiry, because each round
+/// writes the same keys again.
 #[test]
 fn expired_keys_that_writers_replace_do_not_postpone_a_flush() {
     let mut shards = ShardedStore::new();

@@ -15,6 +15,7 @@ use crate::support::stores::{
 
 const MIB: usize = 1 << 20;
 const CHILD: u32 = 2;
+// In a row's key, the keyspace id is followed by a byte for its kind. A body has this flag in it.
 const BODY_FLAG: u8 = 0x80;
 const KIND_DATA: u8 = 3;
 const NO_BODIES: [&str; 0] = [];
@@ -106,10 +107,13 @@ fn a_large_value_is_returned_by_every_kind_of_read() {
 
 #[test]
 fn values_around_the_size_limit_and_values_that_resemble_a_reference_read_back() {
-    const MAGIC: &[u8] = b"\xffbody\x9e\x37\x79";
+    const REFERENCE_MAGIC: &[u8] = b"\xffbody\x9e\x37\x79";
+    // A row is large from 16 KiB on, including the 9-byte header of its value.
+    const LARGE_VALUE_BYTES_MIN: usize = 16 * 1024 - 9;
     let mut db = TestStore::new();
-    let lookalikes = (0..24).map(|padding| [MAGIC, &vec![1; padding]].concat());
-    let near_limit = (16 * 1024 - 12..16 * 1024 - 6).map(|length| vec![2; length]);
+    let lookalikes = (0..24).map(|padding| [REFERENCE_MAGIC, &vec![1; padding]].concat());
+    let lengths = LARGE_VALUE_BYTES_MIN - 3..LARGE_VALUE_BYTES_MIN + 3;
+    let near_limit = lengths.map(|length| vec![2; length]);
     for value in near_limit.chain(lookalikes) {
         db.apply(put("a", &value));
         assert_eq!(db.value(b"a"), Some(value));
@@ -163,17 +167,23 @@ fn the_last_of_several_changes_in_one_write_decides_whether_there_is_a_body() {
         }
         db.write_buffered_changes().unwrap();
         assert!(db.value(b"a").as_ref() == Some(&values[2]));
-        assert_eq!(bodies(&db).len(), values[2].len() / MIB);
+        let is_last_value_large = values[2].len() == MIB;
+        assert_eq!(bodies(&db).len(), usize::from(is_last_value_large));
     }
 }
 
 #[test]
-fn a_failed_transaction_keeps_the_body_and_a_snapshot_keeps_a_deleted_one() {
+fn a_failed_transaction_leaves_the_bodies_unchanged() {
     let (mut db, value) = (TestStore::new(), large(1));
     db.apply(put("a", &value));
     db.apply(Batch::new().transaction(|t| t.delete(b"a").put(b"b", &value).increment(b"b", 1)));
     assert_eq!(bodies(&db), ["a"]);
+}
 
+#[test]
+fn a_read_snapshot_keeps_a_deleted_body() {
+    let (mut db, value) = (TestStore::new(), large(1));
+    db.apply(put("a", &value));
     let snapshot = db.read_snapshot();
     db.apply(put("a", b"small"));
     compact(db.store());

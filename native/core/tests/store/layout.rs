@@ -7,7 +7,7 @@ use std::path::Path;
 
 use eraft_core::command::kind;
 use eraft_core::store::internals::parse_page;
-use eraft_core::store::{Store, StoreOptions};
+use eraft_core::store::{Store, StoreError, StoreOptions};
 
 use crate::support::batches::{Batch, Command, GROUP, LogBuilder, START_TIME};
 use crate::support::stores::StoreHelpers;
@@ -206,35 +206,50 @@ fn expiring_keys_and_locks_have_their_documented_form() {
     let mut rows = apply_and_dump(dir.path(), &[record]);
     rows.retain(|key, _| key.starts_with(GROUP_DATA) || key.starts_with(GROUP_TIMERS));
 
+    // The first byte of a data row, which is followed by the revision and the expiry time.
+    let (expiring, lock) = ([2], [3]);
+    // In the timer row of a lock, this byte follows the due time.
+    let (no_holder, has_holder) = ([0], [1]);
     let after = |ms| le64(START_TIME + 1 + ms);
     let queue = bytes![waiter, after(30)];
     let expected = Rows::from([
         (
             bytes![GROUP_DATA, b"key"],
-            bytes![[2], le64(1), after(10), b"v"],
+            bytes![expiring, le64(1), after(10), b"v"],
         ),
-        (bytes![GROUP_DATA, b"held"], bytes![[3], le64(2), after(20)]),
+        (
+            bytes![GROUP_DATA, b"held"],
+            bytes![lock, le64(2), after(20)],
+        ),
         (bytes![GROUP_TIMERS, b"key"], bytes![after(10)]),
         (
             bytes![GROUP_TIMERS, b"held"],
-            bytes![after(20), [1], holder, le64(2), queue],
+            bytes![after(20), has_holder, holder, le64(2), queue],
         ),
-        (bytes![GROUP_TIMERS, b"free"], bytes![after(30), [0], queue]),
+        (
+            bytes![GROUP_TIMERS, b"free"],
+            bytes![after(30), no_holder, queue],
+        ),
     ]);
     assert_eq!(rows, expected);
 }
 
+/// The row of a page starts with the offset of the first change that begins in the page.
 #[test]
-fn the_first_change_of_a_change_log_page_is_within_the_page() {
-    for (offset, expected) in [
-        (0, Some(Some(0))),
-        (4_095, Some(Some(4_095))),
-        (4_096, None),
-        (65_534, None),
-        (u16::MAX, Some(None)),
-    ] {
-        let row = bytes![offset.to_le_bytes(), [0; 4_096]];
-        let parsed = parse_page(0, Some(&row), 4_096).ok();
-        assert_eq!(parsed.map(|(first_change, _)| first_change), expected);
+fn a_change_log_page_whose_first_change_is_outside_it_is_corrupted() {
+    const PAGE_BYTES: u16 = 4_096;
+    const NO_CHANGE_BEGINS: u16 = u16::MAX;
+    let first_change_at = |offset: u16| {
+        let row = bytes![offset.to_le_bytes(), [0; PAGE_BYTES as usize]];
+        let (page_number, log_end) = (0, u64::from(PAGE_BYTES));
+        parse_page(page_number, Some(&row), log_end).map(|(position, _)| position)
+    };
+    for offset in [0, PAGE_BYTES - 1] {
+        assert_eq!(first_change_at(offset), Ok(Some(u64::from(offset))));
+    }
+    assert_eq!(first_change_at(NO_CHANGE_BEGINS), Ok(None));
+    for offset in [PAGE_BYTES, NO_CHANGE_BEGINS - 1] {
+        let outcome = first_change_at(offset);
+        assert!(matches!(outcome, Err(StoreError::Corrupted { .. })));
     }
 }

@@ -53,8 +53,7 @@ fn step() -> impl Strategy<Value = Step> {
 struct Harness {
     db: TestStore,
     model: Model,
-    /// The ids of all sessions ever opened, oldest first. A session numbers a client's batches, so
-    /// that a retry is applied only once.
+    /// The ids of all sessions ever opened, oldest first.
     session_ids: Vec<u64>,
     /// The model's replies for each record.
     expected_replies: Vec<Vec<Reply>>,
@@ -94,6 +93,7 @@ impl Harness {
             commands,
         } = spec
         else {
+            // The owner decides which session is evicted. This picks 1, 2 or none (0) arbitrarily.
             let owner = self.session_ids.last().map_or(0, |id| id % 3);
             return Batch::open_session_of(owner as i64);
         };

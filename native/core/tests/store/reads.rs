@@ -297,7 +297,8 @@ fn one_read_fetches_at_most_32_mib_from_rocksdb() {
     assert_eq!(found, Vec::from_iter(1..=40));
 }
 
-/// If each repetition were fetched, the read would stop at 32 MiB and report revision 0 for the rest.
+/// If each repetition were fetched, the read would stop at 32 MiB and report revision 0 for the
+/// rest.
 #[test]
 fn a_repeated_key_is_fetched_only_once() {
     let db = store_with_large_values(1);

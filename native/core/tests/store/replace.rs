@@ -45,7 +45,7 @@ fn store_with(keys: Range<u32>, value: &[u8]) -> TestStore {
     db
 }
 
-/// Adds client sessions, which detect retried requests and are part of the state.
+/// Sessions are part of the state.
 fn with_sessions(count: usize, mut db: TestStore) -> TestStore {
     for _ in 0..count {
         db.apply(Batch::open_session());
@@ -158,8 +158,14 @@ fn a_staged_state_is_invisible_and_is_deleted_after_a_crash() {
     let count_with_staged_rows = estimated_row_count(&db);
     delete_unowned_rows_and_flush(&db);
     assert!(estimated_row_count(&db) < count_with_staged_rows);
+    replace_state(&db, &new);
+    assert_eq!(state_of(&db), new);
+}
 
-    // The rows of a discarded state do not appear in the next one.
+#[test]
+fn the_rows_of_a_discarded_state_do_not_appear_in_the_next_one() {
+    let new = incoming_state();
+    let db = store_with(1..2, b"old");
     let staged = db.store().create_staged_state();
     let discarded = state_of(&store_with(50..60, b"discarded"));
     db.stage_rows(&staged, &discarded.rows).unwrap();

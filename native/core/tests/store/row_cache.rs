@@ -9,8 +9,8 @@ use crate::support::seeds;
 use crate::support::shards::{ShardedStore, StoreHelpers};
 
 const KEY_COUNT: u8 = 6;
-/// Most values have equal sizes, so that their entries are updated in place. The others have the
-/// size of a large row's reference, are too large for the cache, or are large rows.
+/// The size 1 is repeated, so that cached rows are often updated in place. The other sizes give
+/// rows that are about as long as a large row's reference, too long for the cache, or large rows.
 const VALUE_SIZES: [usize; 7] = [1, 1, 1, 20, 21, 2_000, 20_000];
 
 #[derive(Clone, Debug)]

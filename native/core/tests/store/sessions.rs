@@ -270,6 +270,7 @@ fn results_too_large_to_save_are_discarded() {
     assert!(duplicate.results.is_empty());
 }
 
+/// One record returns about 128 MiB of saved results at most. These duplicates ask for 137 MiB.
 #[test]
 fn duplicates_beyond_the_limit_of_a_record_get_their_results_later() {
     let db = &mut TestStore::new();
@@ -298,9 +299,10 @@ fn the_least_recently_used_session_is_evicted() {
 #[test]
 fn a_user_who_opens_many_sessions_evicts_only_its_own() {
     let db = &mut store_with_room_for_two_sessions();
-    let other = Session::opened_by(&db.apply(Batch::open_session_of(2)));
+    let (greedy_user, other_user) = (1, 2);
+    let other = Session::opened_by(&db.apply(Batch::open_session_of(other_user)));
     for _ in 0..3 {
-        db.apply_in_one_record(&[Batch::open_session_of(1), Batch::open_session_of(1)]);
+        db.apply_in_one_record(&vec![Batch::open_session_of(greedy_user); 2]);
         db.flush_and_reopen();
     }
     assert_eq!(db.apply(other.put_batch(1)).status, APPLIED);

@@ -128,8 +128,7 @@ fn a_batch_may_reach_up_to_the_bounds_of_its_shard() {
     }
 }
 
-/// A session numbers a client's batches to detect duplicates, and is protected by a secret, here
-/// `SECRET`. A reply's `last_sequence` is the number of the session's last applied batch.
+/// A reply's `last_sequence` is the number of the session's last applied batch.
 #[test]
 fn a_duplicate_of_a_batch_applied_before_the_split_gets_its_original_reply() {
     let mut shards = ShardedStore::new();
@@ -206,7 +205,13 @@ fn a_scan_whose_snapshot_predates_the_split_can_continue() {
     shards.split(PARENT, CHILD, b"m");
     // The request still spans all keys, which the parent owned when the snapshot was taken.
     let page = shards.scan_group(PARENT, &one_key().in_snapshot(first_page.snapshot_id));
-    assert_eq!(page.unwrap().entries.len(), 1);
+    assert_eq!(page.unwrap().keys(), [b"a"]);
+    // The next page has the key that has since moved to the child.
+    let rest = ScanRequest {
+        first: b"b".to_vec(),
+        ..one_key().in_snapshot(first_page.snapshot_id)
+    };
+    assert_eq!(shards.scan_group(PARENT, &rest).unwrap().keys(), [b"z"]);
 }
 
 /// A split at the empty key gives all client keys to the child. The parent then holds the cluster's

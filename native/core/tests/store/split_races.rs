@@ -4,7 +4,7 @@
 use std::sync::Barrier;
 
 use eraft_core::record::KIND_SPLIT;
-use eraft_core::store::Store;
+use eraft_core::store::{Store, StoreError};
 
 use crate::support::batches::{Batch, GROUP, parse_records, split_at};
 use crate::support::shards::{ShardedStore, StoreHelpers};
@@ -53,17 +53,21 @@ fn a_child_finds_its_expired_keys_although_the_parent_searched_during_the_split(
     }
 }
 
+/// The caller of a cross-shard snapshot detects splits by the published key range. The store must
+/// therefore refuse to pin a shard whose split is written, but not yet published.
 #[test]
 fn a_pinned_state_shows_no_split_that_the_published_key_range_lacks() {
     const SNAPSHOT_ID: u64 = 1;
     for _ in 0..REPETITIONS {
         split_during(|store| {
-            if store.cross_shard.pin(SNAPSHOT_ID, GROUP, |_| None).is_err() {
+            if let Err(error) = store.cross_shard.pin(SNAPSHOT_ID, GROUP, |_| None) {
+                assert_eq!(error, StoreError::WrongShard);
                 return;
             }
             let (published, _) = store.key_range_and_size(GROUP).unwrap();
             let (pinned, _) = store.cross_shard.export(SNAPSHOT_ID, GROUP).unwrap();
-            assert!(pinned.key_range().end.is_empty() || *pinned.key_range() == published);
+            let predates_split = pinned.key_range().end.is_empty();
+            assert!(predates_split || *pinned.key_range() == published);
         });
     }
 }

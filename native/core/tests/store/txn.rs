@@ -74,7 +74,7 @@ impl ShardedStore {
         LockId(read_set[..LOCK_ID_BYTES].to_vec())
     }
 
-    /// Executes `batch` on the coordinator's copies, and returns its status.
+    /// Executes `batch` on the coordinator's copies of the imported keys, and returns its status.
     fn execute_on_copies(&mut self, mut batch: Batch) -> u8 {
         for command_header in &mut batch.headers {
             command_header.set_flags(flag::CROSS_SHARD);

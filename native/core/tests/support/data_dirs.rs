@@ -99,7 +99,8 @@ impl DataDir {
         self.applying_on_the_apply_thread_above_bytes(0)
     }
 
-    /// The calling thread applies up to this many bytes of log entries itself.
+    /// The calling thread makes RocksDB writes of up to this many bytes itself. Its limit for
+    /// executing entries is a multiple of this.
     pub fn applying_on_the_apply_thread_above_bytes(&self, bytes: usize) -> DataDir {
         self.with_options(|options| options.inline_bytes_max = bytes)
     }
@@ -124,7 +125,7 @@ impl DataDir {
     /// Sets the two options of a node whose peers can resend entries that it has lost.
     pub fn in_repair_mode(&self) -> DataDir {
         self.with_options(|options| {
-            // Truncate a corrupted WAL instead of rejecting it.
+            // Open the directory even if its WAL or store is corrupted.
             options.repair = true;
             // Record each start, so that peers can detect a rollback to an older copy.
             options.track_incarnations = true;

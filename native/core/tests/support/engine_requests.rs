@@ -54,7 +54,7 @@ impl ReadData {
         ReadData { revision, entries }
     }
 
-    /// A value is `None` if its key does not exist, or if the read asked to omit values.
+    /// A value is `None` if its key does not exist, or if it did not fit into the response.
     pub fn values(&self) -> Vec<Option<Vec<u8>>> {
         self.entries
             .iter()
@@ -283,7 +283,7 @@ impl TestEngine {
         self.read_allowing_disk_io(&[key]).first_value()
     }
 
-    /// Looks for one key in RocksDB's memtables and block cache, and never falls back to the disk.
+    /// Looks for one key in the memtables and caches, and never falls back to the disk.
     pub fn look_up_in_cache(&self, key: impl AsRef<[u8]>) -> CacheLookup {
         self.look_up_in_cache_with_buffer(key, &mut vec![0; MIB])
     }

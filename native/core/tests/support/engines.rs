@@ -26,12 +26,12 @@ pub fn default_options(dir: &Path, memory_disk: Option<&str>) -> Options {
         entropy: [3; 32],
         stepped: true,
         memory_disk: memory_disk.map(str::to_owned),
-        // If true, a directory without a RocksDB database is rejected instead of initialized.
+        // If true, a directory without an identity file is rejected instead of initialized.
         must_exist: false,
         // If true, the engine records an id for each start. Peers can then detect that the
         // directory was replaced by an older copy.
         track_incarnations: false,
-        // If true, a corrupted WAL is truncated instead of rejected.
+        // If true, a directory with a corrupted WAL or store is opened, for peers to repair.
         repair: false,
         // The size of one WAL file.
         segment_bytes: 64 * 1024,
@@ -42,7 +42,7 @@ pub fn default_options(dir: &Path, memory_disk: Option<&str>) -> Options {
         direct_io: false,
         // How long the WAL thread spins before it sleeps.
         poll_micros: 0,
-        // RocksDB's block cache.
+        // RocksDB's block cache and the row cache together.
         cache_bytes: MIB,
         memtable_bytes: 4 * MIB,
         compression: Compression::None,

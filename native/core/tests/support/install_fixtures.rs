@@ -163,6 +163,7 @@ impl TestEngine {
 
     pub fn try_open_snapshot(&self, group: u32) -> Result<OpenSnapshot, EngineError> {
         let response = self.request_and_wait(|id| self.open_snapshot(group, id))?;
+        // | stream id u32 | zero u32 | estimated bytes u64 | the snapshot's header |
         Ok(OpenSnapshot {
             stream_id: u32_at(&response, 0),
             estimated_bytes: u64::from_le_bytes(*response[8..].first_chunk().unwrap()),

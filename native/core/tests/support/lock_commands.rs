@@ -37,6 +37,8 @@ impl ShardedStore {
         let request_id = format!("{client:LOCK_REQUEST_ID_BYTES$}");
         let batch = Batch::new().command(command.key(LOCK_KEY).value(request_id.as_bytes()));
         let result = self.apply(newest_group, batch).results.remove(0);
-        (!result.is_no_match && result.change_log_position.is_none()).then_some(result.number)
+        // A client that must wait is told from where to watch the change log for its turn.
+        let must_wait = result.change_log_position.is_some();
+        (!result.is_no_match && !must_wait).then_some(result.number)
     }
 }

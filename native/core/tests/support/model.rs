@@ -28,7 +28,6 @@ pub struct Model {
     pub limits: StoreLimits,
 }
 
-/// A client session, which numbers its batches so that a retried batch is applied only once.
 #[derive(Default)]
 pub struct ModelSession {
     /// The sequence number of the last applied batch.
@@ -130,6 +129,7 @@ impl Model {
         while self.sessions.len() >= self.limits.sessions_max {
             let owners = || self.sessions.values().map(|session| session.owner);
             let count_of = |of| owners().filter(|each| *each == of).count();
+            // A tie goes to the owner of the new session, or else to the highest owner id.
             let largest = owners().max_by_key(|&each| (count_of(each), each == owner, each));
             let sessions = self.sessions.iter();
             let (&oldest, _) = sessions

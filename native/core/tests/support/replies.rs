@@ -18,7 +18,7 @@ pub mod batch_status {
     pub const RESULTS_DISCARDED: u8 = 3;
     /// The batch lacks the secret number that the client chose when it opened the session.
     pub const WRONG_SECRET: u8 = 4;
-    /// A key is outside this Raft group's key range (its *shard*).
+    /// A key is outside this shard.
     pub const WRONG_SHARD: u8 = 5;
     /// A cross-shard transaction has locked one of the keys.
     pub const KEY_LOCKED: u8 = 6;
@@ -26,7 +26,8 @@ pub mod batch_status {
     pub const RESULTS_POSTPONED: u8 = 9;
 }
 
-/// How the tests classify a result. A rejection has the status `reason + 2`.
+/// The tests' own classification of a result. The statuses from `NOT_A_NUMBER` on are the reasons
+/// for a rejection in `proto/command.fbs`, plus `FIRST_REJECTION_STATUS`.
 pub mod command_status {
     pub const OK: u8 = 0;
     pub const CONDITION_FAILED: u8 = 1;
@@ -43,22 +44,28 @@ pub mod command_status {
     pub const CHUNK_OUT_OF_ORDER: u8 = 12;
 }
 
-/// The values of `CommandResult.tag` that need their own decoding.
+/// The status for the reason 0.
+const FIRST_REJECTION_STATUS: u8 = command_status::NOT_A_NUMBER;
+
+/// The values of `wire::CommandResult::tag` that need their own decoding.
 mod tag {
     pub const NO_MATCH: u8 = 1;
     pub const LENGTH: u8 = 2;
+    pub const COUNTER: u8 = 3;
+    pub const DELETED: u8 = 4;
     pub const FENCING_TOKEN: u8 = 5;
     pub const PREVIOUS: u8 = 6;
     pub const CHANGE_LOG_END: u8 = 7;
     pub const FAILED_CONDITION: u8 = 9;
     pub const CONDITIONS_FAILED: u8 = 10;
     pub const REJECTED: u8 = 11;
+    pub const CONDITION_REJECTED: u8 = 12;
     pub const OPERATION_REJECTED: u8 = 13;
 }
 const RESULT_VALUE_OMITTED: u8 = 1;
 
-// An entry's header packs its key length and three flags into one number.
-const ENTRY_KEY_LENGTH_MASK: u32 = (1 << 29) - 1;
+// An entry's header packs its key length, its type (bits 26 to 28) and three flags into one number.
+const ENTRY_KEY_LENGTH_MASK: u32 = (1 << 26) - 1;
 const ENTRY_HAS_TTL: u32 = 1 << 29;
 const ENTRY_VALUE_OMITTED: u32 = 1 << 30;
 const ENTRY_PRESENT: u32 = 1 << 31;
@@ -181,6 +188,7 @@ impl CommandResult {
 pub fn decode_reply(bytes: &[u8]) -> Reply {
     let batch = flatbuffers::root::<wire::ResultBatch>(bytes).expect("a ResultBatch");
     let mut data = batch.data().map_or(&[][..], |data| data.bytes());
+    // On the wire, failed conditions precede the result of their transaction. Here they follow it.
     let (mut results, mut failed) = (Vec::new(), Vec::new());
     for encoded in batch.results().into_iter().flatten() {
         let mut result = decode_command_result(encoded, &mut data);
@@ -220,7 +228,9 @@ fn decode_command_result(result: &wire::CommandResult, data: &mut &[u8]) -> Comm
             is_no_match: true,
             ..ok
         },
-        tag::LENGTH..=tag::FENCING_TOKEN => CommandResult::number(first),
+        tag::LENGTH | tag::COUNTER | tag::DELETED | tag::FENCING_TOKEN => {
+            CommandResult::number(first)
+        }
         tag::PREVIOUS => CommandResult {
             entry,
             number: second,
@@ -237,8 +247,9 @@ fn decode_command_result(result: &wire::CommandResult, data: &mut &[u8]) -> Comm
             ..failed
         },
         tag::CONDITIONS_FAILED => failed,
-        tag::REJECTED..=tag::OPERATION_REJECTED => {
-            CommandResult::transaction_failed_at(second, first as u8 + 2)
+        tag::REJECTED | tag::CONDITION_REJECTED | tag::OPERATION_REJECTED => {
+            // The operands are the reason and, for an operation, its index. That is 0 otherwise.
+            CommandResult::transaction_failed_at(second, first as u8 + FIRST_REJECTION_STATUS)
         }
         _ => CommandResult {
             output: value.unwrap_or_default(),
@@ -306,7 +317,7 @@ fn decode_entry(entry: &wire::EntryHeader, data: &mut &[u8]) -> Option<Entry> {
     let key = take_prefix(data, flags & ENTRY_KEY_LENGTH_MASK);
     let value = (!value_omitted).then(|| take_prefix(data, entry.value_length()));
     if flags & ENTRY_HAS_TTL != 0 {
-        take_prefix(data, 8);
+        let _expiry_time = take_prefix(data, 8);
     }
     // A key that was not read becomes an entry without a value or revision.
     (flags & ENTRY_PRESENT != 0 || value_omitted).then(|| Entry {

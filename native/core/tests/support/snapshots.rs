@@ -4,7 +4,8 @@ use eraft_core::engine::EngineError;
 use eraft_core::snapshot::Header;
 
 use super::install_fixtures::Snapshot;
-use super::test_engine::{TestEngine, incompressible_bytes, key, put, value};
+use super::stores::incompressible_bytes;
+use super::test_engine::{TestEngine, key, put, value};
 
 /// Log entries that each write one short value and one larger value of `value_bytes` bytes.
 pub struct Workload {
@@ -17,7 +18,7 @@ impl Workload {
         for _ in 0..self.entries {
             let index = engine.last_log_index() + 1;
             let large_key = format!("large-{index}");
-            let large_value = incompressible_bytes(self.value_bytes, /* seed */ index);
+            let large_value = incompressible_bytes(/* seed */ index, self.value_bytes);
             let two_puts = put(key(index), value(index)).put(large_key.as_bytes(), &large_value);
             engine.append_durably(two_puts);
         }

@@ -14,6 +14,7 @@ pub use super::store_helpers::*;
 /// Opaque bytes that a store saves when it is created, and checks whenever it is reopened.
 pub const IDENTITY: &[u8] = b"a cluster and a node";
 
+/// Replaces the cache and memtable sizes in `options` with small, fixed ones.
 pub fn open_in_memory(disk: &MemoryDisk, options: StoreOptions) -> Store {
     let options = StoreOptions {
         cache_bytes: 1 << 20,

@@ -33,18 +33,6 @@ pub fn value(number: u64) -> String {
     format!("value-{number}")
 }
 
-pub fn incompressible_bytes(length: usize, seed: u64) -> Vec<u8> {
-    // A linear congruential generator.
-    let mut state = seed;
-    let next_byte = || {
-        state = state
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1);
-        state.to_be_bytes()[0]
-    };
-    std::iter::repeat_with(next_byte).take(length).collect()
-}
-
 pub fn log_builder_for_group(group: u32) -> LogBuilder {
     LogBuilder {
         group,
@@ -229,10 +217,6 @@ impl TestEngine {
     }
 
     pub fn applied_index_for_group(&self, group: u32) -> Result<u64, EngineError> {
-        self.applied(group)
-    }
-
-    pub fn applied(&self, group: u32) -> Result<u64, EngineError> {
         Ok(self.group_progress(group)?.applied)
     }
 
@@ -245,12 +229,13 @@ impl TestEngine {
         self.with_store(|store| store.key_range_and_size(group))
     }
 
+    /// Returns the group and the replica id of each tombstone.
     pub fn tombstones(&self) -> Result<Vec<(u32, u64)>, EngineError> {
         self.with_store(|store| store.removed_replicas())
     }
 
     pub fn applied_index(&self) -> u64 {
-        self.applied(GROUP).unwrap()
+        self.applied_index_for_group(GROUP).unwrap()
     }
 
     /// Returns the applied index and a hash of the state.
@@ -434,7 +419,8 @@ impl TestEngine {
             group, last_index, /* want_results */ false, /* is_urgent */ true,
         )
         .unwrap();
-        self.step_to_idle_or_wait_until(|| self.applied(group).unwrap() >= last_index);
+        let is_applied = || self.applied_index_for_group(group).unwrap() >= last_index;
+        self.step_to_idle_or_wait_until(is_applied);
     }
 
     /// Unlike `start_apply_up_to`, waits for the entries to be applied.

@@ -25,8 +25,7 @@ pub use super::wal_model::*;
 pub const WAL_DIR: &str = "/log";
 pub const SEGMENT_BYTES: u64 = 8192;
 pub const FRAME_BYTES_MAX: usize = 1024;
-/// The size of the WAL's in-memory cache of recent entries, which `WalOptions` calls the *tail*.
-pub const CACHE_BYTES: usize = 2048;
+pub const TAIL_BYTES: usize = 2048;
 pub const NO_BYTE_LIMIT: usize = usize::MAX;
 
 pub fn default_options() -> WalOptions {
@@ -35,7 +34,7 @@ pub fn default_options() -> WalOptions {
         // All segments have the full size, instead of starting small and growing with the log.
         segment_bytes_first: None,
         growth_threshold_bytes: 0, // Ignored, because segments do not grow.
-        tail_bytes: CACHE_BYTES,
+        tail_bytes: TAIL_BYTES,
         frame_bytes_max: FRAME_BYTES_MAX,
         threads: false,
         direct_io: false,

@@ -27,7 +27,8 @@ fn read_with_limit(wal: &Wal, indexes: RangeInclusive<u64>, bytes_max: usize) ->
     indexes_of(&wal.read(GROUP_1, from, to, bytes_max).unwrap())
 }
 
-fn read_cache_from(wal: &Wal, group: u32, from: u64) -> Option<u64> {
+/// Reads only from the tail. Returns the last index read, or `None` if the tail lacks `from`.
+fn read_tail_from(wal: &Wal, group: u32, from: u64) -> Option<u64> {
     wal.tail_chunks(group, from, u64::MAX, NO_BYTE_LIMIT)
         .map(|(_, last_index)| last_index)
 }
@@ -92,7 +93,7 @@ fn a_read_can_span_durable_and_queued_entries() {
     wal.submit(entries(GROUP_1, 31..=33));
 
     // Entry 20 is only on disk, and entries 31 to 33 are only in memory.
-    assert_eq!(read_cache_from(&wal, GROUP_1, 20), None);
+    assert_eq!(read_tail_from(&wal, GROUP_1, 20), None);
     wal.assert_contains(entries(GROUP_1, 20..=33));
     assert_eq!(
         read_with_limit(&wal, 29..=33, JUST_UNDER_FOUR_ENTRIES),
@@ -105,18 +106,18 @@ fn entries_are_readable_before_they_are_durable_and_after_eviction() {
     let wal = TestWal::new();
     for index in 1..=60 {
         wal.submit(entry(GROUP_1, index));
-        assert_eq!(read_cache_from(&wal, GROUP_1, index), Some(index));
+        assert_eq!(read_tail_from(&wal, GROUP_1, index), Some(index));
         // A read returns its first entry even if that exceeds the byte limit.
         assert_eq!(read_with_limit(&wal, 1..=u64::MAX, /* bytes_max */ 1), [1]);
         wal.run_until_idle();
-        assert!(wal.status().tail_bytes <= CACHE_BYTES);
+        assert!(wal.status().tail_bytes <= TAIL_BYTES);
     }
-    assert_eq!(read_cache_from(&wal, GROUP_1, 1), None);
+    assert_eq!(read_tail_from(&wal, GROUP_1, 1), None);
     wal.assert_contains(entries(GROUP_1, 1..=60));
 }
 
 #[test]
-fn the_cache_counts_the_overhead_of_small_batches() {
+fn the_tail_counts_the_overhead_of_small_batches() {
     let (batched, unbatched) = (TestWal::new(), TestWal::new());
     batched.submit(entries(GROUP_1, 1..=4));
     for index in 1..=4 {
@@ -139,7 +140,7 @@ fn a_read_ends_at_its_byte_limit_or_its_last_index() {
 }
 
 #[test]
-fn a_zero_copy_read_of_the_cache_ends_at_its_byte_limit() {
+fn a_zero_copy_read_of_the_tail_ends_at_its_byte_limit() {
     let wal = wal_with_60_entries();
     let (from, to) = (58, 60);
 
@@ -158,8 +159,8 @@ fn a_read_beyond_the_log_or_of_an_unknown_group_fails() {
     let log_ends_at = |group, last_index| Err(WalError::OutOfRange { group, last_index });
     assert_eq!(wal.read_entries(GROUP_1, 61..=61), log_ends_at(GROUP_1, 60));
     assert_eq!(wal.read_entries(GROUP_2, 1..=1), log_ends_at(GROUP_2, 0));
-    assert_eq!(read_cache_from(&wal, GROUP_1, 61), None);
-    assert_eq!(read_cache_from(&wal, GROUP_2, 1), None);
+    assert_eq!(read_tail_from(&wal, GROUP_1, 61), None);
+    assert_eq!(read_tail_from(&wal, GROUP_2, 1), None);
 }
 
 #[test]

@@ -95,16 +95,17 @@ fn a_segment_of_another_wal_is_detected() {
     let original = history_of_closed_wal();
     let other_wal = TestWal::with_options(options_with_small_segments());
     other_wal.submit_and_run_until_idle(entries(GROUP_1, 1..=60));
-    for foreign in segments(&other_wal.disk) {
-        // A foreign segment can only replace an original one that has the same file name.
-        if original.disk.paths().contains(&foreign.path) {
-            let corrupted = original.disk.copy_with_all_writes_synced();
-            corrupted.overwrite_at(&foreign.path, 0, &foreign.bytes);
-            assert_eq!(
-                original.outcome_of_opening(&corrupted, "foreign"),
-                CorruptionDetected
-            );
-        }
+    // A foreign segment can only replace an original one that has the same file name.
+    let mut foreign_segments = segments(&other_wal.disk);
+    foreign_segments.retain(|foreign| original.disk.paths().contains(&foreign.path));
+    assert!(!foreign_segments.is_empty());
+    for foreign in foreign_segments {
+        let corrupted = original.disk.copy_with_all_writes_synced();
+        corrupted.overwrite_at(&foreign.path, 0, &foreign.bytes);
+        assert_eq!(
+            original.outcome_of_opening(&corrupted, "foreign"),
+            CorruptionDetected
+        );
     }
 }
 
@@ -113,11 +114,10 @@ fn a_segment_of_another_wal_is_detected() {
 fn the_loss_of_preallocated_spare_files_is_harmless() {
     let original = history_of_closed_wal();
     let disk = original.disk.copy_with_all_writes_synced();
-    for path in disk
-        .paths()
-        .iter()
-        .filter(|path| has_extension(path, "spare"))
-    {
+    let mut spares = wal_files(&disk);
+    spares.retain(|path, _| has_extension(path, "spare"));
+    assert!(!spares.is_empty());
+    for path in spares.keys() {
         disk.remove(path).unwrap();
     }
     assert_eq!(original.outcome_of_opening(&disk, "without spares"), Intact);
@@ -172,7 +172,7 @@ fn corruption_while_the_wal_is_open_fails_only_the_reads_of_that_entry() {
     let wal = wal_with_two_entries_per_frame();
     let segment = newest_segment(&wal.disk);
     let entry_7_offset = segment.offset_of(&entry(GROUP_1, 7).encode());
-    // Empties the WAL's cache, so that reads go to the disk.
+    // Empties the WAL's tail, so that reads go to the disk.
     let wal = wal.kill_and_reopen();
 
     wal.disk

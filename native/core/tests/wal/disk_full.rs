@@ -32,7 +32,7 @@ fn writes_wait_until_space_returns() {
     );
     assert_eq!(wal.failure(), None);
     wal.assert_idle();
-    // The waiting entries are readable too, from the *tail*, the WAL's cache of recent entries.
+    // The waiting entries are readable too, from the tail.
     wal.assert_contains(entries(GROUP_1, 1..=200));
     let (from, to) = (200, 200);
     let (_, last_index) = wal.tail_chunks(GROUP_1, from, to, NO_BYTE_LIMIT).unwrap();

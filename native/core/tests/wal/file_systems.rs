@@ -16,11 +16,15 @@ fn on_both_file_systems(check: impl Fn(&dyn FileSystem, &Path)) {
     check(&memory, Path::new("/memory"));
 }
 
+fn error_kind<T>(result: std::io::Result<T>) -> Option<ErrorKind> {
+    result.err().map(|error| error.kind())
+}
+
 #[test]
 fn a_directory_is_created_with_its_parents_and_may_already_exist() {
     on_both_file_systems(|fs, dir| {
         let nested = dir.join("a/b");
-        assert!(fs.list(&nested).is_err());
+        assert_eq!(error_kind(fs.list(&nested)), Some(ErrorKind::NotFound));
         fs.create_dir(&nested).unwrap();
         fs.create_dir(&nested).unwrap();
         assert!(fs.list(&nested).unwrap().is_empty());
@@ -31,17 +35,20 @@ fn a_directory_is_created_with_its_parents_and_may_already_exist() {
 fn each_open_mode_permits_only_its_own_use() {
     on_both_file_systems(|fs, dir| {
         let path = dir.join("file");
-        assert!(
-            fs.open(&path, OpenMode::Write).is_err(),
+        assert_eq!(
+            error_kind(fs.open(&path, OpenMode::Write)),
+            Some(ErrorKind::NotFound),
             "`Write` must not create a missing file"
         );
         let created = fs.open(&path, OpenMode::Create).unwrap();
         assert!(created.is_empty().unwrap());
-        assert!(
-            fs.open(&path, OpenMode::Create).is_err(),
+        assert_eq!(
+            error_kind(fs.open(&path, OpenMode::Create)),
+            Some(ErrorKind::AlreadyExists),
             "`Create` must not open an existing file"
         );
         let read_only = fs.open(&path, OpenMode::Read).unwrap();
+        // The error is `EBADF` on the real file system, and `PermissionDenied` in memory.
         assert!(write_all_at(&*read_only, /* offset */ 0, &mut [IoSlice::new(b"x")]).is_err());
     });
 }
@@ -71,19 +78,28 @@ fn a_file_is_written_resized_and_read_at_offsets() {
     });
 }
 
-/// One vectored write accepts at most 1,024 slices on Linux, so 3,000 need several system calls.
 #[test]
-fn a_file_stays_writable_after_a_rename_and_accepts_thousands_of_slices() {
+fn a_file_stays_writable_after_a_rename() {
     on_both_file_systems(|fs, dir| {
         let file = fs.open(&dir.join("file"), OpenMode::Create).unwrap();
         fs.rename(&dir.join("file"), &dir.join("moved")).unwrap();
         fs.sync_dir(dir).unwrap();
         assert_eq!(fs.list(dir).unwrap(), ["moved"]);
 
+        write_all_at(&*file, /* offset */ 0, &mut [IoSlice::new(b"x")]).unwrap();
+        assert_eq!(read_file(fs, &dir.join("moved")).unwrap(), b"x");
+    });
+}
+
+/// One vectored write accepts at most 1,024 slices on Linux, so 3,000 need several system calls.
+#[test]
+fn a_write_accepts_thousands_of_slices() {
+    on_both_file_systems(|fs, dir| {
+        let file = fs.open(&dir.join("file"), OpenMode::Create).unwrap();
         let pieces: Vec<[u8; 4]> = (0..3000).map(u32::to_le_bytes).collect();
         let mut slices: Vec<IoSlice<'_>> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
         write_all_at(&*file, /* offset */ 0, &mut slices).unwrap();
-        assert_eq!(read_file(fs, &dir.join("moved")).unwrap(), pieces.concat());
+        assert_eq!(read_file(fs, &dir.join("file")).unwrap(), pieces.concat());
     });
 }
 
@@ -96,7 +112,7 @@ fn a_file_is_created_replaced_and_removed() {
             assert_eq!(read_file(fs, &path).unwrap(), contents);
         }
         fs.remove(&path).unwrap();
-        assert!(fs.remove(&path).is_err());
+        assert_eq!(error_kind(fs.remove(&path)), Some(ErrorKind::NotFound));
     });
 }
 

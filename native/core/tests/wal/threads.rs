@@ -13,14 +13,13 @@ use eraft_core::wal::*;
 use crate::support::waiting::wait_until;
 use crate::support::wals::*;
 
-const RECENT_ENTRY_CACHE_BYTES: usize = 16 * 1024;
+const THREADED_TAIL_BYTES: usize = 16 * 1024;
 
 fn threaded_wal_options() -> WalOptions {
     let started = Instant::now();
     WalOptions {
         segment_bytes: 64 * 1024,
-        // The WAL calls this cache its *tail*.
-        tail_bytes: RECENT_ENTRY_CACHE_BYTES,
+        tail_bytes: THREADED_TAIL_BYTES,
         // The size limit of one write.
         frame_bytes_max: 16 * 1024,
         // A real clock, so that the WAL can measure how long a sync has been running.
@@ -89,7 +88,7 @@ fn append_read_and_compact(threaded: &ThreadedWal, expected: &mut WalModel, term
     }
     threaded.wait_until_durable(last_seq);
 
-    // Recent entries are readable, and the cache stays within its limit.
+    // Recent entries are readable, and the tail stays within its limit.
     let last = expected.last_index(GROUP_1);
     let last_100 = threaded
         .wal
@@ -99,7 +98,7 @@ fn append_read_and_compact(threaded: &ThreadedWal, expected: &mut WalModel, term
         last_100,
         entries(GROUP_1, last - 99..=last).term(term).encode()
     );
-    assert!(threaded.wal.status().tail_bytes <= RECENT_ENTRY_CACHE_BYTES);
+    assert!(threaded.wal.status().tail_bytes <= THREADED_TAIL_BYTES);
 
     for (group, entries_kept) in [(GROUP_1, 200), (GROUP_2, 50)] {
         let through_index = expected.last_index(group) - entries_kept;
