@@ -281,7 +281,7 @@ export declare class Engine {
    * digest, or is empty if more steps remain.
    */
   advanceDigest(group: number, tag: number): void
-  /** Ends the group's digest, which keeps RocksDB from discarding overwritten data until then. */
+  /** Ends the group's digest. A running digest keeps RocksDB from discarding overwritten data. */
   stopDigest(group: number): void
   /**
    * Opens a stream that reads the group's data for a backup. It reads from `crossShardId`, a
@@ -301,8 +301,8 @@ export declare class Engine {
   receiveSnapshot(group: number, index: number, term: number, id: string, bytes: number, tag: number): void
   /**
    * Copies the next chunk of the snapshot that the group is receiving. The chunk is verified
-   * before it is stored. The response with `tag` is empty, or is the first chunk if the snapshot
-   * is now complete.
+   * before it is stored. The response with `tag` is empty, or is the snapshot's header if the
+   * snapshot is now complete.
    */
   receiveChunk(group: number, chunk: Uint8Array, tag: number): void
   /** Deletes what the group has received and not installed. */
@@ -446,6 +446,7 @@ export declare class Engine {
   /**
    * Reads a key's revision u64, expiry u64 and value into `out` without disk I/O. Returns
    * a `Lookup`, which misses if the read needs the disk or acknowledged writes are unapplied.
+   * It also misses if the key is a collection, or expires by the log time `dueCutoff`.
    */
   static getCached(handleId: number, group: number, key: Uint8Array, out: Uint8Array, dueCutoff?: number | undefined | null): number
   /** Like `read` with `isMemoryOnly`, but serves no batch if acknowledged writes are unapplied. */

@@ -779,7 +779,7 @@ impl Engine {
         Ok(self.handle.submit_snapshot_request(request, tag)?)
     }
 
-    /// Ends the group's digest, which keeps RocksDB from discarding overwritten data until then.
+    /// Ends the group's digest. A running digest keeps RocksDB from discarding overwritten data.
     #[napi(catch_unwind)]
     pub fn stop_digest(&self, group: u32) -> Result<()> {
         Ok(self.handle.with_store(|store| store.digests.stop(group))?)
@@ -846,8 +846,8 @@ impl Engine {
     }
 
     /// Copies the next chunk of the snapshot that the group is receiving. The chunk is verified
-    /// before it is stored. The response with `tag` is empty, or is the first chunk if the snapshot
-    /// is now complete.
+    /// before it is stored. The response with `tag` is empty, or is the snapshot's header if the
+    /// snapshot is now complete.
     #[napi(catch_unwind)]
     pub fn receive_chunk(&self, group: u32, chunk: Uint8ArraySlice<'_>, tag: u32) -> Result<()> {
         let bytes = chunk.to_vec();
@@ -1227,6 +1227,7 @@ impl Engine {
 
     /// Reads a key's revision u64, expiry u64 and value into `out` without disk I/O. Returns
     /// a `Lookup`, which misses if the read needs the disk or acknowledged writes are unapplied.
+    /// It also misses if the key is a collection, or expires by the log time `dueCutoff`.
     #[napi(catch_unwind)]
     pub fn get_cached(
         handle_id: u32,

@@ -182,9 +182,9 @@ pub(crate) fn build_payload(encoded_batches: &[impl AsRef<[u8]>]) -> Vec<u8> {
 }
 
 /// Returns batches that cover every kind of command. Each command, not counting sub-commands, takes
-/// one revision. In a `sample_record` with index 1, revisions start at 100. A session's id is the
-/// revision of its `REGISTER` command, so the first batch creates session 100, which a later batch
-/// uses.
+/// one revision, except `EVENTS` and `BACKUP_RECORD`. In a `sample_record` with index 1, revisions
+/// start at 100. A session's id is the revision of its `REGISTER` command, so the first batch
+/// creates session 100, which a later batch uses.
 pub(crate) fn sample_batches() -> Samples {
     [
         key_batches(),

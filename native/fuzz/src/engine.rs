@@ -1,6 +1,7 @@
 //! Fuzzers for the data directory's small metadata files (identity.rs, incarnations.rs, damage.rs,
 //! users_file.rs), hexadecimal ids and backup requests (stream.rs). Each returns true if its
-//! input was accepted. Checksums are corrected first, so that mutated input reaches the decoder.
+//! input was accepted. A trailing checksum is corrected first, so that mutated input reaches the
+//! decoder. The checksum of the users file is not corrected.
 
 use std::path::Path;
 
@@ -58,7 +59,7 @@ fn fuzz_identity(bytes: &mut [u8]) -> bool {
         .is_ok()
 }
 
-/// Fuzzes the file that lists a data directory's recent starts, its *incarnations*.
+/// Fuzzes the file that lists a data directory's recent incarnations.
 fn fuzz_incarnations(bytes: &mut [u8]) -> bool {
     fix_trailing_checksum(bytes);
     let Some(mut incarnations) = Incarnations::decode(bytes) else {

@@ -1,6 +1,5 @@
-//! Fuzz targets for the decoders of the store's rows (RocksDB keys and values), and for a small
-//! store that receives arbitrary command batches, reads and snapshot rows. Each check returns true
-//! if it accepted its input.
+//! Fuzz targets for the decoders of the store's rows, and for a small store that receives arbitrary
+//! command batches, reads and snapshot rows. Each check returns true if it accepted its input.
 //!
 //! test/unit/fuzz/complete.test.ts reads this comment to check that every parser is fuzzed. The
 //! targets reach the following parsers. Files: change_log.rs, idempotency.rs, keys.rs, log_base.rs,
@@ -62,7 +61,6 @@ pub(crate) const ROWS: Target = &[
         || vec![[&FORMAT_VERSION.to_le_bytes()[..], b"identity"].concat()],
         |bytes| decode_identity_row(bytes).is_ok(),
     ),
-    // The row that marks a removed replica.
     Decoder::new(
         "tombstone",
         || {
@@ -132,7 +130,7 @@ const STORE_ALLOWANCE_BYTES: usize = 16 << 20;
 const USES_MAX: usize = 2_000;
 
 /// Splits a fuzz input of the form `| key length u8 | key | value |`. A key has at least the length
-/// of its keyspace id, the numeric prefix of all RocksDB keys.
+/// of its keyspace id.
 fn split_row(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (&length, rest) = bytes.split_first()?;
     rest.split_at_checked(usize::from(length).max(KEYSPACE_ID_BYTES))
@@ -157,7 +155,7 @@ fn fuzz_row(bytes: &mut [u8]) -> bool {
         assert_eq!(header[revision_bytes.clone()], value[revision_bytes]);
     }
     if let Ok(head) = ChangeLogHead::decode(Some(value)) {
-        // `floor` is the oldest readable position of the change log, from which watches are served.
+        // `floor` is the oldest readable position of the change log.
         assert!(head.floor <= head.end);
     }
     if let Ok((results, data)) = decode_stored_results(value) {
@@ -172,9 +170,9 @@ fn fuzz_row(bytes: &mut [u8]) -> bool {
     is_valid_row(&key[KEYSPACE_ID_BYTES..], value)
 }
 
-/// Executes `batches` as the log entry (record) at index 2, after the sample store's only entry. A
-/// record of an unknown kind follows at index 3. Its error reverts the whole call, which leaves the
-/// store unchanged for the next input.
+/// Executes `batches` as the log entry at index 2, after the sample store's only entry. An entry of
+/// an unknown kind follows at index 3. Its error reverts the whole call, which leaves the store
+/// unchanged for the next input.
 fn execute_and_undo(store: &Store, batches: &[impl AsRef<[u8]>]) -> Result<(), StoreError> {
     const UNKNOWN_KIND: u8 = u8::MAX;
     let records = [

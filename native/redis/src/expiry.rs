@@ -1,9 +1,8 @@
 //! Redis commands that read or set a key's TTL.
 //!
-//! Expiry times are stored in *TTL time*, a clock that the leader advances through the Raft log, so
-//! all replicas agree on it. `request.keys.now()` is the current TTL time. An absolute Unix time is
-//! first converted to a duration, using the Unix time at which the request was received
-//! (`received_at_ms`), and then to TTL time.
+//! Expiry times are stored in TTL time, whose current value is `request.keys.now()`. An absolute
+//! Unix time is first converted to a duration, using the Unix time at which the request was
+//! received (`received_at_ms`), and then to TTL time.
 //!
 //! The `Event` that is passed with a write selects its keyspace notification.
 

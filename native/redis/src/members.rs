@@ -339,7 +339,7 @@ impl<'k> Members<'k> {
     }
 }
 
-/// Prefixes a member with its FNV-1a hash.
+/// Prefixes a member with its hash: the first `HASH_BYTES` of its 64-bit FNV-1a hash after `mix`.
 fn hashed_key(member: &[u8]) -> Vec<u8> {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
     let hash = mix(member.iter().fold(0xcbf2_9ce4_8422_2325, step));

@@ -1,4 +1,4 @@
-//! Parses counters, which are stored as decimal text.
+//! Parses integers in decimal text, such as stored counters and the arguments of commands.
 
 /// The length of `i64::MIN` in decimal, which is the longest of any i64.
 const NUMBER_BYTES_MAX: usize = 20;

@@ -1,9 +1,8 @@
 //! EVAL: passes arguments to a Lua script, executes the commands that it calls, and converts its
 //! result to a reply.
 //!
-//! All work is *charged* to the request's cost budget, a deterministic limit on how much it may do.
-//! `Request::keys` holds that budget and gives access to the stored data; it is unrelated to the
-//! script's KEYS.
+//! All work is charged to the request's cost budget. `Request::keys` holds that budget and gives
+//! access to the stored data; it is unrelated to the script's KEYS.
 
 use super::arguments::{SizeLimit, integer, lowercase_name};
 use super::commands::dispatch;
@@ -99,8 +98,8 @@ pub(super) fn strip_shebang(source: &[u8]) -> RedisResult<(&[u8], bool)> {
     Ok((&source[end..], line.contains("no-writes")))
 }
 
-/// Lets Lua call the helpers that do not access keys: `cjson`, `bit`, `math`, pattern matching and
-/// SHA-1 (`lua/library.rs`).
+/// Lets Lua call the library functions that do not access keys, such as `cjson` and pattern
+/// matching (`lua/library.rs`).
 impl ScriptHost for Request<'_> {
     fn charge(&mut self, cost: usize) -> RedisResult<()> {
         self.keys.charge(cost)

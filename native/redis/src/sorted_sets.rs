@@ -179,8 +179,14 @@ impl<'a> Limits<'a> {
         };
         Ok(match by {
             By::Rank => Limits::Ranks(integer(min)?, integer(max)?),
-            By::Score => Limits::Scores([score(min, true)?, score(max, false)?]),
-            By::Member => Limits::Members([member(min, true)?, member(max, false)?]),
+            By::Score => Limits::Scores([
+                score(min, /* is_min */ true)?,
+                score(max, /* is_min */ false)?,
+            ]),
+            By::Member => Limits::Members([
+                member(min, /* is_min */ true)?,
+                member(max, /* is_min */ false)?,
+            ]),
         })
     }
 

@@ -54,7 +54,7 @@ impl<'a> ReadRequest<'a> {
     }
 
     /// Returns true if the result depends only on the current values of `keys`.
-    pub fn is_plain(&self) -> bool {
+    pub fn depends_only_on_keys(&self) -> bool {
         let has_undeclared_keys = self.redis.is_some_and(|reads| reads.has_undeclared_keys);
         self.count() > 0
             && !self.system

@@ -21,8 +21,8 @@ use super::completions::CompletionQueues;
 use super::groups::Group;
 use crate::debug_invariant;
 
-/// A pending write is postponed for at most this many execute jobs. Postponing lets one RocksDB
-/// write cover them all.
+/// A pending write waits for at most this many execute jobs. Waiting lets one RocksDB write cover
+/// them all.
 const JOBS_PER_WRITE_MAX: usize = 1024;
 
 #[derive(Default)]

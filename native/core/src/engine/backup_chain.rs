@@ -42,7 +42,8 @@ impl BackupChain<'_> {
         Ok(headers)
     }
 
-    /// Loads a chain into `merged`, and creates the groups of `headers`, the result of `verify`.
+    /// Loads the rows of all shards into the one staged state `merged`, and creates the groups of
+    /// `headers`, the result of `verify`.
     pub(super) fn load(
         &self,
         fs: &dyn FileSystem,

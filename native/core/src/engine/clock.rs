@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-/// The real or simulated clock. It measures fsync latency, read leases, and how long the RocksDB
-/// snapshots of paged scans have been idle.
+/// The real or simulated clock. It times read leases, background work and the expiry of read
+/// snapshots, and measures durations such as fsync latency. It is unrelated to log time.
 #[derive(Clone)]
 pub(crate) enum Clock {
     Real(Instant),

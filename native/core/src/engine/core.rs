@@ -39,8 +39,9 @@ use super::store_slot::StoreSlot;
 use super::users_file::UsersFile;
 use crate::wal::Wal;
 
-/// In stepped mode, the workers take turns once the engine has been busy for this many steps. Each
-/// stands for a thread, so constant writes must not starve reads and snapshots.
+/// In stepped mode, `step` tries the workers in a fixed order, with the WAL first. After this many
+/// consecutive busy steps it rotates that order, so that constant writes cannot starve reads and
+/// snapshots, which otherwise have their own threads.
 const PRIORITY_STEPS_MAX: usize = 32;
 
 /// The components of an open engine, from the threads down to the files.

@@ -42,7 +42,7 @@ error_codes! {
     Overloaded = 3 => "ERAFT_OVERLOADED",
     DiskFull = 4 => "ERAFT_DISK_FULL",
     /// The snapshot that a request reads from is no longer available: a pinned RocksDB snapshot of
-    /// a scan, or a Raft snapshot file.
+    /// a scan, or a Raft snapshot that was being streamed or received.
     SnapshotLost = 10 => "ERAFT_SNAPSHOT_LOST",
     Closed = 12 => "ERAFT_CLOSED",
     WrongShard = 13 => "ERAFT_WRONG_SHARD",
@@ -98,7 +98,7 @@ pub struct EngineError {
     pub cause: Option<Cause>,
     /// The error of the operating system that is behind this one, if any. It selects the advice.
     pub errno: Option<i32>,
-    /// The parts of `message`, if the error was built with `detailed`.
+    /// The four parts of the explanation, if the error was built with `detailed`.
     pub(super) explanation: Option<serde_json::Value>,
 }
 
@@ -122,8 +122,8 @@ impl EngineError {
         EngineError { errno, ..self }
     }
 
-    /// Builds a four-part message: what failed, why, what the operator should do, and the effect on
-    /// the data. See `docs/reference/errors.md`.
+    /// Builds an error with a four-part explanation: what failed, why, what the operator should do,
+    /// and the effect on the data. `message` has the first three. See `docs/reference/errors.md`.
     pub fn detailed(
         code: ErrorCode,
         summary: &str,
@@ -139,7 +139,7 @@ impl EngineError {
         }
     }
 
-    /// Returns the parts of the message, as the JSON of an `ErrorExplanation` (ts/base/errors.ts).
+    /// Returns the explanation, as the JSON of an `ErrorExplanation` (ts/base/errors.ts).
     pub fn explanation_json(self) -> String {
         let parts = self.explanation;
         parts

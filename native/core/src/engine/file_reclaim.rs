@@ -41,7 +41,7 @@ const OPEN_FILES_MAX: usize = 256;
 const QUEUED_FILES_MAX: usize = 32;
 
 /// Body of the reclaim thread. Returns when the engine stops. The remaining files are then closed,
-/// which frees their space at once. `signal` carries no jobs: it only ends the last pause.
+/// which frees their space at once. `signal` carries no jobs: it only wakes the thread to stop.
 pub(crate) fn run(dir: &Path, disk_space: &DiskSpace, health: &Health, signal: &JobQueue<()>) {
     let mut reclaimer = FileReclaimer::new(dir.join(STORE_DIR));
     while !health.stopped() {

@@ -448,8 +448,8 @@ impl EngineHandle {
             for (group, last) in last_indexes {
                 group.record_submission(wal_seq, last);
                 core.applier.prefetcher.prefetch_next_entries(&group);
-                // The result is unused. This call also drops the group's entries for submissions
-                // that are now durable, so that they do not accumulate.
+                // The result is unused. This call also makes the group forget the submissions that
+                // are now durable, so that they do not accumulate.
                 group.durable_index(progress.durable_seq);
             }
             Ok(wal_seq)
@@ -538,8 +538,8 @@ impl EngineHandle {
     /// @throws ERAFT_IO, ERAFT_DISK_FULL; the group then still counts as damaged
     pub fn set_repaired(&self, group: u32) -> Result<(), EngineError> {
         self.with_healthy_core(|core| {
-            // `has_lost_log` must be durable before the marks from which a start derives it are
-            // gone.
+            // A start sets `DamageRecord::has_lost_log` if it finds a damaged group. Save that flag
+            // first, because no later start could set it again once the group is marked repaired.
             core.store.damage.save()?;
             // A group counts as damaged after a suspected rollback or after WAL corruption. Clear
             // both causes.
@@ -915,7 +915,7 @@ impl EngineHandle {
             let (condition, _) = core
                 .leases
                 .condition(group, request.keys())
-                .filter(|_| request.is_plain())?;
+                .filter(|_| request.depends_only_on_keys())?;
             if core.store.get().applied(group).index < condition.applied_index_min {
                 return Some(LeaseCheck::AfterApplying(condition.applied_index_min));
             }

@@ -52,8 +52,8 @@ pub struct GroupRecovery {
     pub applied: AppliedPosition,
     /// The last index whose effects RocksDB has flushed to disk.
     pub flushed: u64,
-    /// True if the log was damaged and ended before the store's flushed index. The log is now empty
-    /// and starts after that index.
+    /// True if the log was damaged, and either ended before the store's flushed index or had
+    /// another term there. The log is now empty and starts after that index.
     pub store_ahead: bool,
 }
 
@@ -213,7 +213,7 @@ fn recover_groups(
     incarnations: &Incarnations,
 ) -> Result<Vec<GroupRecovery>, EngineError> {
     // If corruption has left a log inconsistent with the store, make the log start after the
-    // store's flushed index. Returns the groups whose log ended before that index.
+    // store's flushed index. Returns the groups whose log lacked the entry at that index.
     let groups_with_store_ahead =
         repair::rebase_damaged_logs(&options.dir, wal, options.stepped, store, &mut logs)?;
     let mut recovered = check_log_matches_store(&options.dir, store, logs)?;

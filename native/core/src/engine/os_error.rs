@@ -56,8 +56,8 @@ pub(super) fn startup_error(dir: &Path, action: &str, error: EngineError) -> Eng
     .with_errno(error.errno)
 }
 
-/// The code does not tell: a start reports a full disk as ERAFT_IO, and ERAFT_DISK_FULL also covers
-/// exhausted file descriptors.
+/// Checks `errno` rather than the error code, because a start reports a full disk as ERAFT_IO, and
+/// ERAFT_DISK_FULL also covers exhausted file descriptors.
 pub(super) fn is_disk_full(error: &EngineError) -> bool {
     matches!(error.errno, Some(libc::ENOSPC | libc::EDQUOT))
 }

@@ -236,7 +236,7 @@ impl ReadPool {
             ReadMode::Leased(leases) => leases.condition(group, request.keys()).map(|(it, _)| it),
             _ => None,
         };
-        if condition.is_none() || !request.is_plain() {
+        if condition.is_none() || !request.depends_only_on_keys() {
             return Ok(false);
         }
         reader.read_cached_if(snapshot, &request, condition, budget_bytes, out)

@@ -12,8 +12,7 @@
 //!          (2) It has a different term at F: an uncommitted entry whose replacement was lost in
 //!              the corruption.
 //!          (3) It ends at F, but the two counters that the log carries from entry to entry, the
-//!              replicated clock (`last_time`) and the next key-value revision, come from later,
-//!              lost entries.
+//!              log time (`last_time`) and the next revision, come from later, lost entries.
 //!          Separately, the hard state is raised to the term of entry F, which the node must have
 //!          seen. Any vote in that term is forgotten, so the replica consults its peers before it
 //!          votes again.

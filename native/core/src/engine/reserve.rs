@@ -1,5 +1,5 @@
-//! The *reserve* is the free space that a node keeps for deletions, flushes and compactions. Its
-//! *room* is the free space beyond that. See docs/internals/disk-space.md.
+//! Divides a node's free disk space into the reserve and the room. See
+//! docs/internals/disk-space.md.
 //!
 //! Another program may fill the disk, so the *reserve file* occupies a part of the reserve until it
 //! is needed. Opening a data directory needs some space too, for RocksDB's manifest and a new WAL
@@ -396,13 +396,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let disk_space = disk_space_with_base_reserve(dir.path());
         disk_space.budget.lock().room_bytes = 0;
-        assert!(disk_space.check_snapshot(MIB, 0).is_ok());
-        assert!(disk_space.check_snapshot(MIB, MIB).is_err());
-        assert!(
-            disk_space
-                .check_snapshot(MORE_THAN_ANY_DISK_BYTES, 0)
-                .is_err()
-        );
+        let check = |temporary_bytes, lasting_bytes| {
+            let checked = disk_space.check_snapshot(temporary_bytes, lasting_bytes);
+            checked.map_err(|error| error.code)
+        };
+        assert_eq!(check(MIB, 0), Ok(()));
+        assert_eq!(check(MIB, MIB), Err(ErrorCode::DiskFull));
+        assert_eq!(check(MORE_THAN_ANY_DISK_BYTES, 0), Err(ErrorCode::DiskFull));
     }
 
     #[test]

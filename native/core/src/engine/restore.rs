@@ -88,8 +88,8 @@ pub fn restore_data_dir(
     })
 }
 
-/// Returns an id that is equal on exactly those nodes that restore the same data. `backup_id` is the
-/// id of the first snapshot in the chain's last file.
+/// Returns an id that is equal on exactly those nodes that restore the same data. `backup_id` is
+/// the id of the first snapshot in the chain's last file.
 fn origin_id_of(
     fs: &dyn FileSystem,
     chain: &BackupChain<'_>,

@@ -59,7 +59,8 @@ impl StoreFiles {
     pub fn open_placeholder(&self) -> Result<Store, StoreError> {
         let options = StoreOptions {
             memory_disk: Some(MemoryDisk::new()?),
-            // A read that was queued before the swap must not get a token of the old store.
+            // The seed determines the tokens by which clients check whether a key has changed. A
+            // read that was queued before the swap must not get one that the old store has issued.
             random_seed: !self.options.random_seed,
             ..self.options.clone()
         };
@@ -73,8 +74,9 @@ impl StoreFiles {
         damage.update(|record| {
             store.mark_discarded(&record.missing);
             record.missing.retain(|group| store.is_discarded(*group));
-            // `stopped` has the last index of each group whose effects a client may have seen. A
-            // group that the restart has put behind that index tries to apply its entries again.
+            // `stopped` lists the groups that met a damaged row and apply no more entries, each
+            // with the last index whose effects a client may have seen. If the restart has put a
+            // group behind that index, it leaves the list and tries to apply its entries again.
             let stopped = &mut record.stopped;
             stopped.retain(|group, index| store.applied(*group).index >= *index);
         });

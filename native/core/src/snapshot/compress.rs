@@ -134,9 +134,13 @@ mod tests {
         assert_eq!(round_trip(&noise), (COMPRESSION_NONE, 10_000));
     }
 
+    fn compressible_bytes() -> Vec<u8> {
+        (0..5000u32).map(|at| (at / 50) as u8).collect()
+    }
+
     #[test]
     fn malformed_input_is_rejected() {
-        let raw: Vec<u8> = (0..5000u32).map(|at| (at / 50) as u8).collect();
+        let raw = compressible_bytes();
         let mut stored = Vec::new();
         assert_eq!(compress(&raw, &mut stored), COMPRESSION_LZ4);
         let mut out = Vec::new();
@@ -158,12 +162,22 @@ mod tests {
             !decompress(/* compression */ 2, &stored, raw.len(), &mut out),
             "unknown compression type"
         );
+    }
+
+    /// Corrupted input may decode successfully, so the result of the call is not checked.
+    #[test]
+    fn corrupted_input_does_not_overflow_the_output() {
+        const GUARD: [u8; 64] = [0xEE; 64];
+        let raw = compressible_bytes();
+        let mut stored = Vec::new();
+        assert_eq!(compress(&raw, &mut stored), COMPRESSION_LZ4);
+        let mut buffer = vec![0; raw.len()];
+        buffer.extend_from_slice(&GUARD);
         for at in 0..stored.len() {
             let mut flipped = stored.clone();
             flipped[at] ^= 0x55;
-            // Corrupted input may decode successfully, but must not overflow the output.
-            decompress(COMPRESSION_LZ4, &flipped, raw.len(), &mut out);
-            assert!(out.len() <= raw.len());
+            let _ = lz4_decompress(&flipped, &mut buffer[..raw.len()]);
+            assert!(buffer.ends_with(&GUARD), "flipped byte {at}");
         }
     }
 }

@@ -6,11 +6,12 @@ use crate::command::BatchError;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// The operation would have to wait, and has changed nothing. There are two causes:
+    /// The operation would have to wait, and has changed nothing. There are three causes:
     /// - Log entries that were executed in memory must first be written to RocksDB. Call
     ///   `Store::write`.
-    /// - The operation needs the disk, but the caller asked not to block
-    ///   (`ApplyMode::no_slowdown`). Retry on a thread that may block.
+    /// - The operation needs the disk, or must wait for another write, but the caller asked not to
+    ///   block (`ApplyMode::no_slowdown`). Retry on a thread that may block.
+    /// - An execution would exceed its `CallLimits`. Retry on a thread with higher limits.
     #[error("apply would block on disk I/O")]
     Busy,
     #[error("the store belongs to another cluster or node")]

@@ -19,7 +19,7 @@
 //! The Raft protocol, its log and the threads belong to other modules. Callers pass in the time;
 //! only the pacing of compactions and checksum verifications reads a clock.
 //!
-//! May import: `bytes`, `command`, `redis`, `record`, `generated`, `panics`, `sys`.
+//! May import: `bytes`, `command`, `record`, `generated`, `panics`, `sys`.
 //!
 //! All effects of a record, including client sessions and the applied index, go into one
 //! `WriteBatch`. RocksDB's own WAL is disabled: after a crash, the lost memtable contents are
@@ -76,7 +76,7 @@ pub use shard::split::SplitChild;
 pub use store::{ClosingStore, Store};
 pub use txn::lock_table::TxnLockInfo;
 
-/// The private decoders that `native/fuzz` tests.
+/// Private decoders and format constants, for `native/fuzz` and the integration tests.
 #[doc(hidden)]
 pub mod internals {
     pub use super::apply::sessions::decode_stored_results;

@@ -649,8 +649,8 @@ impl Store {
         log_base: Option<&LogBase>,
     ) -> Result<(), StoreError> {
         let writer = &mut *self.writer.lock();
-        // The new state supersedes this group's closed batch, so the queue is cleared below. Write
-        // it first if that would lose the changes of another group, or a group from a split.
+        // The new state supersedes this group's closed apply batch, so all closed apply batches are
+        // dropped below. Write them first if they hold another group's changes, or a split.
         let must_write_first =
             |closed: &ClosedBatch| closed.group != group || closed.split_off.is_some();
         if writer.closed_batches.iter().any(must_write_first) {
@@ -811,8 +811,8 @@ impl Store {
     ///          every file operation.
     pub fn remove(&self, group: u32, replica_id: u64) -> Result<(), StoreError> {
         let writer = &mut *self.writer.lock();
-        // First write the batches of changes that are already queued for RocksDB. If they were
-        // written after the removal, they could recreate the group.
+        // First write the closed apply batches. If they were written after the removal, they could
+        // recreate the group.
         self.write_closed_batches(writer, /* no_slowdown */ false)?;
         let previous = self.published.lock().tombstones.get(&group).copied();
         let tombstone = Tombstone {

@@ -1,5 +1,5 @@
-//! User and group quotas, which `statvfs` leaves out of the free space. Querying them differs by
-//! file system, and sandboxes forbid it, so they are found by allocating space for a moment.
+//! The disk quotas of Unix users and groups, which `statvfs` ignores. Querying them differs by file
+//! system, and sandboxes forbid it, so they are found by allocating space for a moment.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};

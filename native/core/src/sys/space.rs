@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-/// A table file takes at most the size of the disk divided by this number.
+/// A RocksDB table file takes at most the size of the disk divided by this number.
 const FILES_PER_DISK: u64 = 256;
 /// Keeps a very small disk from being filled with tiny table files.
 const FILE_BYTES_MIN: u64 = 1024 * 1024;

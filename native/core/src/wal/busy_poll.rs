@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 /// The upper bound of `BusyPoller::score`, which estimates whether polling pays off. A wait shorter
 /// than `max_duration` adds one to the score, and a longer one subtracts `LONG_WAIT_PENALTY`. The
-/// thread polls while the score is above half of `SCORE_MAX`, which holds if at least four in five
+/// thread polls while the score is above half of `SCORE_MAX`, which holds if more than four in five
 /// waits are short.
 const SCORE_MAX: u8 = 16;
 const LONG_WAIT_PENALTY: u8 = 4;
@@ -122,6 +122,7 @@ mod tests {
         }
         assert!(did_poll(&mut poller));
         poller.max_duration = Duration::from_secs(1);
+        // Two long waits lower the score from `SCORE_MAX` to half of it.
         for _ in 0..2 {
             poller.idle_since = Instant::now().checked_sub(Duration::from_secs(2));
             poller.on_work();
@@ -153,6 +154,7 @@ mod tests {
             });
             poller.on_work();
         }
+        // The backoff doubles from 16 to 4,096 waits, so about ten of the waits poll.
         assert!((1..20).contains(&lost_slices.get()), "{lost_slices:?}");
     }
 }

@@ -9,8 +9,9 @@ use crate::sys;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WalError {
     /// Durable bytes have changed or are missing. The failed call has not modified or removed any
-    /// file. `group` is the affected Raft group, or `None` if there are several or it is unknown.
-    /// `last_index` is `None` if the end of the lost range is unknown.
+    /// file, unless it attempted a repair (see `repair.rs`). `group` is the affected Raft group, or
+    /// `None` if there are several or it is unknown. `last_index` is `None` if the end of the lost
+    /// range is unknown.
     #[error(
         "the log is corrupted: {} at byte {offset}: {reason}; entries from index {first_index} {} may be lost",
         .file.display(), .last_index.map_or("onward".to_owned(), |last| format!("to {last}"))

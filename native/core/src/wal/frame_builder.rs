@@ -262,7 +262,7 @@ pub fn publish(state: &mut State, frame: Frame, segment: u64, mut offset: u32) {
     for group in frame.removed_groups {
         remove_group::drop_from_memory(state, group);
     }
-    // A group stays in the list if its term or vote changed again while the frame was being
+    // A group stays in `queue.votes()` if its term or vote changed again while the frame was being
     // written.
     let State { queue, groups, .. } = state;
     queue.on_votes_durable(frame.covered_votes_seq, |group| {

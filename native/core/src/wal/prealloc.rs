@@ -390,7 +390,7 @@ fn remove_if_exists(fs: &dyn FileSystem, path: &Path) -> Result<(), WalError> {
     Ok(())
 }
 
-/// Returns the size of the spare that is kept on a full disk. Many groups or a large record raise it.
+/// Returns the size of the spare kept on a full disk. Many groups or a large record raise it.
 fn small_spare_bytes(state: &State) -> u64 {
     SMALL_SEGMENT_BYTES.max(2 * state.min_segment_bytes())
 }

@@ -288,9 +288,9 @@ impl Replayer {
     /// encoded items, to be written with the next checkpoint. The segments with the earlier entries
     /// of such a group may already be deleted.
     ///
-    /// `repair_state` lists every group that appears in a readable frame, unless its last such item
-    /// is a removal. So a replayed group that is not listed was removed. One that was created again
-    /// is listed, and keeps its earlier log, marked as damaged.
+    /// `repair_state` lists every group that appears in a readable frame, unless its last
+    /// appearance is a `RemoveGroup` item. So a replayed group that is not listed was removed. One
+    /// that was created again is listed, and keeps its earlier log, marked as damaged.
     pub fn apply_salvaged_removals(&mut self, repair_state: &RepairState) -> Vec<u8> {
         let mut removed: BTreeSet<u32> = self.groups.keys().copied().collect();
         for listed in &repair_state.groups {

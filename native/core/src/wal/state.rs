@@ -2,8 +2,8 @@
 //! queue, segments and errors. The *writer* thread writes the queued submissions, and the
 //! *preallocator* thread prepares files for new segments.
 //!
-//! Once all entries of a segment are released and a checkpoint has recorded that, the segment is
-//! *retired*: queued for recycling or deletion.
+//! Once all entries of a segment are released (see `GroupLog::released_index`) and a checkpoint has
+//! recorded that, the segment is *retired*: queued for recycling or deletion.
 //!
 //! The lock is held only for bookkeeping, never during a system call or while records are copied.
 

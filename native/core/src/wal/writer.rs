@@ -5,7 +5,7 @@
 //! `FrameKind`).
 //!
 //! SAFETY: at most one frame is written but not yet synced.
-//! Claim:   an invalid frame is a torn tail if no later frame exists, and is corruption otherwise.
+//! Claim:   an invalid frame is a torn write if no later frame exists, and is corruption otherwise.
 //! Why:     every write is followed by an fsync, and the next write starts only after that fsync
 //!          succeeds. So any later frame, even a torn one, proves that this frame was durable.
 //! Assumes: a failed fsync is never retried, and nothing is written after it
@@ -124,7 +124,7 @@ pub struct Writer {
     is_resource_exhausted: bool,
     rewrite: RewriteState,
     /// The value of `State::log_change_count` when a full disk last triggered a rewrite. The count
-    /// grows whenever entries are compacted or written, and another attempt is pointless until
+    /// changes whenever entries are released or written, and another attempt is pointless until
     /// then.
     change_count_at_last_rewrite: u64,
 }
@@ -371,7 +371,7 @@ impl Writer {
         let evicted = {
             let mut state = shared.state.lock();
             // Remove the now durable submissions from the queue, and record where they are stored.
-            // Then shrink the record cache to its limit, `tail_bytes`.
+            // Then shrink the tail (`State::cache`) to its limit, `tail_bytes`.
             frame_builder::publish(&mut state, frame, self.position.segment, records_offset);
             state.evict(self.options.tail_bytes)
         };

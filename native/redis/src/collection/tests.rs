@@ -85,6 +85,7 @@ impl KeyAccess for MemoryKeys {
 }
 
 impl MemoryKeys {
+    /// Opens the collection at `KEY`, runs `work` on it and saves it, as a Redis command does.
     fn command(
         &mut self,
         work: impl FnOnce(&mut Collection<'_>, &mut Request<'_>) -> RedisResult<()>,
@@ -158,6 +159,8 @@ fn compare_with_model(
 ) {
     let (mut keys, mut model, mut random) =
         (MemoryKeys::default(), Vec::new(), Random(seed as u64));
+    // In these steps, the items that were read are removed, which outpaces the edits.
+    let shrinking_steps = 1500..2000;
     for step in 0..2200 {
         keys.command(|collection, request| {
             edit(collection, request, &mut model, &mut random)?;
@@ -167,7 +170,7 @@ fn compare_with_model(
             assert!(items == model[ranks.clone()], "seed {seed}, step {step}");
             items.reverse();
             assert!(items == collection.items(request, TREE, ranks.clone(), Direction::Backward)?);
-            if (1500..2000).contains(&step) {
+            if shrinking_steps.contains(&step) {
                 model.drain(ranks.clone());
                 collection.remove_range(request, TREE, ranks)?;
             }
@@ -244,11 +247,13 @@ fn pages_are_full_after_pushes_and_merged_after_removals() {
             let rank = if is_append { length } else { 0 };
             keys.command(|list, request| list.insert_at(request, TREE, rank, &[], &item.value));
         }
+        // 100 full leaves, and one inner node between them and the root.
         assert_eq!(keys.check(KEY, &items), 101);
         for length in (100..items.len()).rev() {
             let rank = random.below(length);
             keys.command(|list, request| list.remove_range(request, TREE, rank..rank + 1));
         }
+        // Without merging, the remaining 100 items would be spread over most of those leaves.
         assert!(keys.check(KEY, &items[..100]) <= 20);
     }
 }
@@ -256,10 +261,12 @@ fn pages_are_full_after_pushes_and_merged_after_removals() {
 #[test]
 fn a_push_does_not_rewrite_a_large_neighbor() {
     let mut keys = MemoryKeys::default();
+    // Each rank is the start or the end of the list at that time.
     for rank in [0, 1, 0, 3, 0] {
         keys.command(|list, request| {
             list.insert_at(request, TREE, rank, &[], &[rank as u8; 100_000])
         });
     }
+    // Each of the five values was written once, with a small overhead.
     assert!(keys.written_bytes < 501_000);
 }

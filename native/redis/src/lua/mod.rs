@@ -3,15 +3,16 @@
 //!
 //! SAFETY: a script behaves identically on every replica.
 //! Claim:   a script's result, its writes and the point at which it is aborted depend only on its
-//!          source, its arguments and the stored keys.
+//!          source, its arguments and what `KeyAccess` provides: the stored keys, the cost budget,
+//!          and the replicated time and random seeds.
 //! Why:     the whole interpreter lives in one arena, which is reset to the same bytes before each
 //!          script, so earlier scripts leave no trace. Lua hashes objects by the lower 32 bits of
 //!          their addresses, which equal their offsets in the arena. No function exposes an
 //!          address, the wall clock or true randomness. Work is counted (`meter.h`), never timed.
 //!          `portable.h` replaces what C leaves to the platform.
 //! Assumes: all replicas have the same Lua version, prelude and costs, so a change to any of them
-//!          needs a new feature level (like etcd's cluster version). The C library parses and
-//!          prints finite numbers with correct rounding, as glibc, musl and that of macOS do.
+//!          needs a new feature level. The C library parses and prints finite numbers with correct
+//!          rounding, as glibc, musl and that of macOS do.
 //! Tested:  test/integration/redis/scripts.test.ts
 //!
 //! Lua's hash functions cannot be keyed, because they determine the order in which a script sees a

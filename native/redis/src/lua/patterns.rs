@@ -1,6 +1,6 @@
 //! Lua's pattern matching (Lua 5.1 reference manual, §5.4.1), reimplemented so that each step is
-//! charged to the script's cost budget, a deterministic limit on its work. Lua's own matcher cannot
-//! be interrupted, and a short pattern can make it run for years or overflow its stack.
+//! charged to the script's cost budget. Lua's own matcher cannot be interrupted, and a short
+//! pattern can make it run for years or overflow its stack.
 
 use super::{RedisResult, ScriptHost, Value, script_error};
 

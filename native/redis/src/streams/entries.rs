@@ -115,7 +115,7 @@ impl TrimOptions {
         excess: usize,
     ) -> RedisResult<usize> {
         let ranks = match self.limit.unwrap_or(TRIMMED_ENTRIES_DEFAULT) {
-            // LIMIT 0 means no limit.
+            // LIMIT 0 means any number of entries. `TRIMMED_BYTES_MAX` still applies.
             0 => 0..excess,
             limit => 0..excess.min(limit),
         };

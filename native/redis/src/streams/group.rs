@@ -263,8 +263,9 @@ impl<'k> Group<'k> {
     // Progress. XINFO reports these numbers, so they follow Redis's rules for when they are known.
     // `first_id` is that of the stream's first entry, if it has one.
 
-    /// Returns the number of entries up to `id` that were ever added. The stream counts only all
-    /// entries ever added and those that remain, which determines the result only at its two ends.
+    /// Returns the number of entries up to `id` that were ever added, if it is known. The stream
+    /// stores only two counts: all entries ever added, and those that remain. They determine the
+    /// result only if `id` is at the start or at the end of the stream.
     fn entries_added_up_to(&self, id: Id, first_id: Option<Id>) -> Option<i64> {
         let stream = &self.stream;
         // Either no entry was ever added after `id`, or all entries have been removed.
@@ -279,8 +280,8 @@ impl<'k> Group<'k> {
         (id <= first_id).then(|| removed + i64::from(id == first_id))
     }
 
-    /// Returns `entries_read`, unless a trim or XDEL may have removed entries that the group has not
-    /// read. They were added but will never be delivered, so counting deliveries would miss them.
+    /// Returns `entries_read`, unless a trim or XDEL may have removed entries that the group has
+    /// not read. They were added but will never be delivered, so counting deliveries misses them.
     fn reliable_entries_read(&self, first_id: Option<Id>) -> Option<i64> {
         let id = self.last_delivered;
         let has_gap = id < first_id? || id <= self.stream.max_deleted_id;

@@ -149,6 +149,7 @@ impl<'a> Claim<'a> {
             Some(old) if idle_ms(request, old.delivered_at) >= self.idle_ms_min => {
                 old.delivery_count
             }
+            // FORCE creates a pending entry, which starts with one delivery like any other.
             None if self.is_forced => 1,
             _ => return Ok(()),
         };

@@ -9,8 +9,8 @@
 //!          startup finds a saved base, it repeats the rebase, which is idempotent. Nothing is
 //!          appended or applied in between: apply is suspended, and the caller gets its response
 //!          only after the last step.
-//! Assumes: `store/store.rs`; `Wal::rebase` keeps the entries after the base if the log has
-//!          the base entry with the same term, and drops all entries otherwise.
+//! Assumes: `Store::install_state` is atomic and durable; `Wal::rebase` keeps the entries after the
+//!          base if the log has the base entry with the same term, and drops all entries otherwise.
 //! Tested:  tests/snapshot/crash.rs, with a power loss at every file operation and between any two
 //!          steps.
 //!
@@ -47,7 +47,8 @@ pub(super) struct InstallTask {
 enum Stage {
     /// Waits for the group's running and queued apply work to finish, then suspends apply.
     SuspendApply,
-    /// Makes the new state current. A failure from here on stops the engine.
+    /// Makes the new state current. From here on, a failure stops the engine, unless this step
+    /// fails on a full disk or a damaged store.
     Activate,
     RebaseLog,
     /// Waits until this WAL sequence number is durable.

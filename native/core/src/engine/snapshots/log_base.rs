@@ -46,7 +46,7 @@ pub(in crate::engine) fn apply_pending_log_bases(
             }
             // A replica's term must not be lower than its log's last term. A split child, and a
             // node that was restored from a backup, have no term at first. The base and the term
-            // are separate writes, so a crash can leave the base alone.
+            // are separate writes, so a crash can leave the base without the term.
             if log.is_none_or(|log| log.hard_state.term < base.term) {
                 let state = HardState {
                     term: base.term,

@@ -221,8 +221,9 @@ pub(in crate::store) struct ClosedBatch {
     /// The writes to the timer rows. Once they are in RocksDB, they are added to the group's
     /// in-memory `ExpiryIndex`.
     pub timers: Overlay,
-    /// Whether the group may have had timers before the write. A search that sees a written split
-    /// drops the child's timers from the parent's index, possibly before the child is created.
+    /// Whether the group may have had timers before the write. The parent's expiry index cannot
+    /// show that afterwards: a search for expired keys that sees a written split drops the child's
+    /// timers from that index, possibly before the child is created.
     pub group_had_timers: bool,
     pub uses_pages: bool,
     pub has_redis_traffic: bool,

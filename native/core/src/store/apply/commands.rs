@@ -267,8 +267,8 @@ impl<'a> CommandDispatcher<'a> {
         );
         let (mut outcome, cost) = redis.run(self.scripts)?;
         // Without a stored result, a lost response would leave the outcome unknown. But a user who
-        // may only read must not fill the disk with large replies, so the report of a restricted
-        // request is stored only up to the size of one row.
+        // may only read must not fill the disk with large replies, so the list of missing keys and
+        // pages of an `Incomplete` restricted request is stored only up to the size of one row.
         let stored_bytes_max = match outcome {
             RedisOutcome::Replies { .. } => {
                 (!is_restricted || redis.has_written()).then_some(usize::MAX)

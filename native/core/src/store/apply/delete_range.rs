@@ -88,9 +88,9 @@ impl RangeScanner<'_> {
     ///
     /// SAFETY: a range tombstone does not change the state, so replicas may differ in using one.
     /// Claim:   RocksDB has the same rows after the write as it would have without the tombstone.
-    /// Why:     the tombstone lies within the part of RocksDB that the scan visited. The scan skipped
-    ///          no expired row, so every row there has a write in the overlay. The write batch
-    ///          applies the overlay's puts after the tombstone.
+    /// Why:     the tombstone lies within the part of RocksDB that the scan visited. The scan
+    ///          skipped no expired row, so every row there has a write in the overlay. The write
+    ///          batch applies the overlay's puts after the tombstone.
     /// Assumes: the group's rows in RocksDB do not change until this overlay is written.
     /// Tested:  tests/store/model.rs; tests/store/range_tombstones.rs.
     fn add_range_tombstone(
@@ -181,7 +181,8 @@ impl RangeScanner<'_> {
         mode: ScanMode,
     ) -> Result<Listing, StoreError> {
         let database = data.stored.for_scan()?;
-        // Skip the known-empty parts at both ends of the range. The resulting end is never empty.
+        // Skip the known-empty parts at both ends of the range. Unlike `end`, `to` is always a
+        // real bound: an empty `to` does not mean unbounded.
         let (from, to) = self.empty_ranges.trim(first, end);
         let stored = (from < to).then(|| {
             let range = data_row_range_between(data.keyspace, from, to);

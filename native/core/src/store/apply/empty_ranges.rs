@@ -1,18 +1,18 @@
-//! A cache of key ranges that are known to be empty, so that deleteRange does not scan them again.
+//! A cache of key ranges that are known to be empty, so that range scans do not read them again.
 //!
 //! RocksDB keeps a tombstone for each deleted key until a compaction drops it, and every scan has
 //! to skip these tombstones. Without this cache, repeatedly popping the head of a queue or clearing
 //! a prefix would get slower each time.
 //!
-//! SAFETY: skipping the cached ranges never hides a key from deleteRange.
-//! Claim:   it finds the same keys as it would without the cache.
-//! Why:     deleteRange uses the cache only for its scan of RocksDB, and always scans the open
+//! SAFETY: skipping the cached ranges never hides a key from a range scan (`delete_range.rs`).
+//! Claim:   the scan finds the same keys as it would without the cache.
+//! Why:     the scan uses the cache only for the rows in RocksDB, and always reads the open
 //!          apply batch in full. So it is enough that RocksDB has no live key in a cached range,
 //!          other than keys that the open apply batch overwrites or deletes. This holds for a new
 //!          range, whose keys were just deleted. Only writing an apply batch adds keys to RocksDB,
 //!          and `on_apply_batch_closed` first shortens the ranges to exclude those keys.
 //! Assumes: ranges are dropped if their deletions are reverted (`undo`), or if a Raft snapshot
-//!          replaces the data. deleteRange does not run between closing and writing a batch.
+//!          replaces the data. No scan runs between closing and writing a batch.
 //! Tested:  tests/store/execute.rs, a_put_invalidates_the_empty_range_cache; tests/store/model.rs.
 
 use std::collections::BTreeMap;

@@ -96,7 +96,8 @@ pub(in crate::store) struct StagedData<'a> {
 
 impl<'a> StagedData<'a> {
     /// Looks up `key` in the overlay and then in RocksDB. An expired key is absent. The caller
-    /// charges the budget for the returned value. Fails with `Busy`, as `StoredRows` does.
+    /// charges the budget for the returned value. Fails with `Busy` as `StoredRows` does, and if
+    /// the call has exceeded its `CallLimits`.
     pub fn current(&mut self, key: &[u8]) -> Result<CurrentValue<'a>, StoreError> {
         let current = self.current_including_expired(key)?;
         match current.stored(self.overlay) {

@@ -9,7 +9,8 @@
 //!          are replayed in key order, meta group first, which puts each former owner of a key
 //!          before the next. The committed writes that a locked key still lacks come last. The next
 //!          backup repeats them, with the same result, before any other write to that key.
-//! Assumes: each change log was recording at the previous point (ts/backup/service/backup-source.ts).
+//! Assumes: each change log was recording at the previous point
+//!          (ts/backup/service/backup-source.ts).
 //! Tested:  test/sim/backup/incremental-backups.test.ts
 
 pub(super) mod export;

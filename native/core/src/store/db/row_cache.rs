@@ -149,9 +149,11 @@ impl RowCache {
     }
 
     /// Updates the cached ones among `rows`, which are the keys and values that a write has made
-    /// visible at `sequence`. If the cache is in use, their entries stay stale.
+    /// visible at `sequence`. An entry stays stale if the size of its value has changed, or if
+    /// another thread is using the cache.
     ///
-    /// With `adds_rows`, the other rows are added until the cache is full for the first time.
+    /// With `adds_rows`, the rows that are not updated are added as new entries, until the cache is
+    /// full for the first time.
     pub fn refresh<'r>(
         &self,
         mut rows: impl Iterator<Item = (&'r [u8], &'r [u8])>,
@@ -398,12 +400,17 @@ mod tests {
             assert_eq!(find(&cache, key, sequence - 1), None);
             find(&cache, key, sequence)
         };
-        assert_eq!(write(b"key", b"1", 1, false), None);
-        assert_eq!(write(b"key", b"2", 2, true), Some(b"2".to_vec()));
-        assert_eq!(write(b"key", b"longer", 3, false), None);
-        let added = (4..200u64).filter_map(|n| write(&n.to_be_bytes(), &[0; 10_000], n, true));
+        const ADD: bool = true;
+        const UPDATE_ONLY: bool = false;
+        assert_eq!(write(b"key", b"1", 1, UPDATE_ONLY), None);
+        assert_eq!(write(b"key", b"2", 2, ADD), Some(b"2".to_vec()));
+        // A value of another size cannot be updated in place.
+        assert_eq!(write(b"key", b"longer", 3, UPDATE_ONLY), None);
+        // Each entry takes 10,020 bytes, so 104 of them fit into 1 MiB.
+        let added = (4..200u64).filter_map(|n| write(&n.to_be_bytes(), &[0; 10_000], n, ADD));
         assert_eq!(added.count(), 104);
-        assert_eq!(write(b"key", b"3", 200, false), Some(b"3".to_vec()));
+        // The other rows have not evicted the entry of "key".
+        assert_eq!(write(b"key", b"3", 200, UPDATE_ONLY), Some(b"3".to_vec()));
     }
 
     #[test]

@@ -270,8 +270,8 @@ fn append_cached_value(
     let Some(stored) = row.map_or(Ok(None), |row| StoredValue::parse_if_live(row, clock))? else {
         return Ok(CachedRead::Absent);
     };
-    // The clock lacks no downtime. Only a no-op entry adds downtime, and a read lease raises
-    // `applied_index_min` to the index of each no-op entry (see `engine/leases.rs`).
+    // `clock` already includes all downtime: only a no-op entry adds downtime, and a read lease
+    // raises `applied_index_min` to the index of each no-op entry (see `engine/leases.rs`).
     if clock
         .at_log_time(condition.log_time_horizon)
         .has_passed(stored.expiry)

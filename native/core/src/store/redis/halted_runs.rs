@@ -5,9 +5,9 @@
 //!
 //! ```text
 //! suffix               bytes
-//! "p" session u64 BE   n × (run id, sequence), then one more sequence if all runs are halted
+//! "p" session u64 BE   n × (run id, sequence number), and one more number if all runs are halted
 //! ```
-//! A sequence is a u64 LE, and names the last batch that postponed a request.
+//! A sequence number is a u64 LE, and names the session's last batch that postponed a request.
 //!
 //! SAFETY: a halted run is remembered while its requests are in flight.
 //! Claim:   no later request of a run is executed after one of its requests was postponed.
@@ -15,7 +15,7 @@
 //!          its session, which then applies nothing more. A run that finds the row full halts
 //!          all runs. That postpones more requests than necessary, but never the first request
 //!          of a run, so every connection still makes progress.
-//! Assumes: the client adds no request to a batch once it knows that the run is halted.
+//! Assumes: once the client knows that a run is halted, it puts no request of it into a batch.
 //! Tested:  test/integration/redis/halted-runs.test.ts
 
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ use crate::store::db::keys::{HALTED_RUNS_TAG, numbered_key};
 
 /// The limit on the runs that a row lists individually.
 const RUNS_MAX: usize = 256;
-/// A run id and a sequence.
+/// A run id and a sequence number.
 const ENTRY_BYTES: usize = 16;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,8 +43,8 @@ enum Halted {
 /// written at most once per batch.
 pub(in crate::store) struct HaltedRuns {
     session: SessionHeader,
-    /// The sequence of the last batch that postponed a request, for each halted run. `None` until
-    /// the row is needed.
+    /// The sequence number of the last batch that postponed a request, for each halted run. `None`
+    /// until the row is needed.
     entries: Option<BTreeMap<Halted, u64>>,
     has_changed: bool,
 }

@@ -2,8 +2,8 @@
 //! rows.
 //!
 //! A group has two keyspace ids. The data keyspace may be shared with other groups, because a split
-//! leaves both halves in place and only their key ranges separate them. The group keyspace, which
-//! holds client sessions and other per-group rows, belongs to this group alone.
+//! leaves both halves in place and only their key ranges separate them. The per-group rows, such as
+//! client sessions, are in the group keyspace and are never shared. The two ids may be equal.
 
 use std::sync::Arc;
 

@@ -59,7 +59,7 @@ impl KeyRange {
         match (command.action, command.range_end()) {
             // These commands begin a transaction and open a client session. They have no key.
             (Action::Transact { .. } | Action::Register { .. }, _) => true,
-            // Without a key, this command only advances the group's replicated clock.
+            // Without a key, this command only advances the group's log time.
             (Action::Expire, _) if command.key.is_empty() => true,
             (_, Some(end)) => self.covers(command.key, end),
             _ => self.contains(command.key),
@@ -127,13 +127,16 @@ pub(in crate::store) fn key_before(end: &[u8]) -> Vec<u8> {
 mod tests {
     use super::KeyRange;
 
-    #[test]
-    fn a_key_range_includes_its_start_and_excludes_its_end() {
-        let key_range = |start: &str, end: &str| KeyRange {
+    fn key_range(start: &str, end: &str) -> KeyRange {
+        KeyRange {
             start: start.into(),
             end: end.into(),
             system: false,
-        };
+        }
+    }
+
+    #[test]
+    fn a_key_range_includes_its_start_and_excludes_its_end() {
         let middle = key_range("b", "m");
         assert!(middle.contains(b"b") && middle.contains(b"lz"));
         assert!(!middle.contains(b"az") && !middle.contains(b"m"));
@@ -142,7 +145,11 @@ mod tests {
         );
         assert!(key_range("", "m").covers(b"", b"c") && !key_range("", "m").covers(b"", b""));
         assert!(key_range("m", "").covers(b"m", b"") && KeyRange::default().covers(b"", b""));
+    }
 
+    #[test]
+    fn a_bounded_range_splits_only_at_a_key_strictly_between_its_bounds() {
+        let middle = key_range("b", "m");
         assert_eq!(
             middle.split(b"c"),
             Some((key_range("b", "c"), key_range("c", "m")))
@@ -150,6 +157,10 @@ mod tests {
         for key in ["", "b", "a", "m", "z"] {
             assert_eq!(middle.split(key.as_bytes()), None, "{key:?}");
         }
+    }
+
+    #[test]
+    fn a_split_at_the_empty_key_separates_system_keys_from_client_keys_once() {
         let (parent, child) = KeyRange::default().split(b"").unwrap();
         assert!(parent.system && parent.has_all_keys() && child == KeyRange::default());
         assert_eq!(parent.split(b""), None);

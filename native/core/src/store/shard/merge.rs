@@ -22,7 +22,7 @@ use crate::store::expiry::clock::Expiry;
 use crate::store::txn::participant::resolve_txn_locks_offline;
 use crate::store::{AppliedPosition, KeyRange, ReadSnapshot, StagedState, StoreError};
 
-/// What a merge preserves of each key's TTL. Locks always keep their remaining time.
+/// What a merge preserves of each key's TTL. Distributed locks always keep their remaining time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deadlines {
     /// The Unix time at which the key expires.
@@ -80,8 +80,8 @@ impl MergedClocks {
 }
 
 /// Each shard measures expiry by its own clocks, and the merged group continues from the latest
-/// of them. This moves the expiry times of a shard's keys and locks to the merged clocks. Only
-/// keys for which `owns_key` is true are changed.
+/// of them. This moves the expiry times of a shard's keys and distributed locks (`apply/locks.rs`)
+/// to the merged clocks. Only keys for which `owns_key` is true are changed.
 fn rebase_expiry_times(
     database: &Database,
     snapshot: &ReadSnapshot,

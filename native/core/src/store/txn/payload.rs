@@ -7,7 +7,7 @@
 //! lock id   | participant u32 | coordinator u32 | revision of the prepare u64 |
 //! read set  | lock id | participant's TTL time u64 | items in key order |
 //! chunk     | lock id | index u32 | number of later chunks u32 | items |
-//! item      | tag u8 | cause u8 | key length u16 | data length u32 | operands 2 × u64 | key | data |
+//! item      | tag u8 | cause u8 | key length u16 | data length u32 | 2 operands u64 | key | data |
 //! ```
 //! An item is a tagged union. Bits 0 to 3 of its tag select the variant of `Content`, and bits 4 to
 //! 6 are the type of its value. Bit 7 is set if the value has an expiry time. Unused operands are

@@ -33,7 +33,7 @@ pub(in crate::store) const STORED_PAGE_BYTES: u64 = CHANGE_LOG_PAGE_BYTES as u64
 /// Stored as the offset of a page's first change if no change begins in that page.
 const NO_CHANGE_BEGINS: u16 = u16::MAX;
 
-/// The header of a change log: its bounds and retention state. Stored as five little-endian u64
+/// The head of a change log: its bounds and retention state. Stored as five little-endian u64
 /// values, in field order.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct ChangeLogHead {
