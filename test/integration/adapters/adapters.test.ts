@@ -12,6 +12,7 @@ import { KeyvEraft } from '../../../ts/adapters/keyv.js';
 import { EraftLevel } from '../../../ts/adapters/level.js';
 import eraftDriver from '../../../ts/adapters/unstorage.js';
 import { Client } from '../../../ts/client.js';
+import type { Store } from '../../../ts/embed/store.js';
 import { storeTest } from '../../support/stores.js';
 
 storeTest('level: batches, iterators and clear() handle 12,000 keys in two shards through a Client', async (open) => {
@@ -77,7 +78,7 @@ storeTest('a snapshot serves several scans of its range until it is closed', asy
   await assert.rejects(keysOf(false), { code: 'ERAFT_SNAPSHOT_LOST' });
 });
 
-storeTest('level: a byte order mark is preserved, and close() waits for multi-step calls', async (open) => {
+storeTest('level: a byte order mark is preserved in keys and values', async (open) => {
   const db = new EraftLevel(() => open());
   const withBom = '\ufeffid';
   await db.put(withBom, withBom);
@@ -85,6 +86,11 @@ storeTest('level: a byte order mark is preserved, and close() waits for multi-st
     [await db.get(withBom), await db.getMany([withBom]), await db.iterator().all()],
     [withBom, [withBom], [[withBom, withBom]]],
   );
+  await db.close();
+});
+
+storeTest('level: close() waits for multi-step calls', async (open) => {
+  const db = new EraftLevel(() => open());
   const keys = Array.from({ length: 12_000 }, (_, i) => `${i}`);
   await db.batch(keys.map((key) => ({ type: 'put', key, value: '' })));
   await Promise.all([db.hasMany(keys.slice(0, 200)), db.clear(), db.close()]);
@@ -108,22 +114,25 @@ storeTest('an adapter closes only a store that it opened, and can retry a failed
   assert.equal(await (await open()).has('k'), false);
 });
 
-storeTest(
-  'keyv: expired keys are deleted by the store, and clearing a namespace leaves others intact',
-  async (open) => {
-    const store = await open();
-    const keyvOf = (namespace: string) => new Keyv({ store: new KeyvEraft(store), namespace, useKeyPrefix: false });
-    const [outer, inner] = [keyvOf('a'), keyvOf('a:b')];
-    const changes = store.watch();
-    // The TTL is in milliseconds, and need not be an integer.
-    await outer.set('brief', 1, 20.5);
-    for await (const { type } of changes) if (type === 'delete') break;
-    assert.deepEqual(await inner.setMany([{ key: 'k', value: 1 }]), [true]);
-    await outer.set('k', 2);
-    await outer.clear();
-    assert.deepEqual([await outer.get('k'), await inner.get('k')], [undefined, 1]);
-  },
-);
+const keyvOf = (store: Store, namespace: string) =>
+  new Keyv({ store: new KeyvEraft(store), namespace, useKeyPrefix: false });
+
+storeTest('keyv: an expired key is deleted by the store', async (open) => {
+  const store = await open();
+  const changes = store.watch();
+  // The TTL is in milliseconds, and need not be an integer.
+  await keyvOf(store, 'a').set('brief', 1, 20.5);
+  for await (const { type } of changes) if (type === 'delete') break;
+});
+
+storeTest('keyv: clearing a namespace leaves others intact', async (open) => {
+  const store = await open();
+  const [outer, inner] = [keyvOf(store, 'a'), keyvOf(store, 'a:b')];
+  assert.deepEqual(await inner.setMany([{ key: 'k', value: 1 }]), [true]);
+  await outer.set('k', 2);
+  await outer.clear();
+  assert.deepEqual([await outer.get('k'), await inner.get('k')], [undefined, 1]);
+});
 
 storeTest('unstorage: items, expiry and change events work across two shards and two instances', async (open) => {
   const store = await open();

@@ -1,4 +1,4 @@
-// A Level iterator must not see later writes, so they wait until it has its snapshot. In most tests it cannot get one.
+// A Level iterator must not see later writes, so those writes wait until the iterator has its snapshot.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftLevel } from '../../../ts/adapters/level.js';
@@ -8,13 +8,17 @@ import { withTempDir } from '../../support/directories.js';
 /** Longer than any test runs. */
 const FOREVER_MS = 3_600_000;
 
+/**
+ * Runs `run` on a database whose iterators get no snapshot until `release` is called. The limit is two snapshots, and a
+ * client that already holds one may not take the last.
+ */
 function withoutFreeSnapshots(run: (db: EraftLevel, release: () => void) => Promise<void>) {
   return withTempDir(async (dir) => {
     await using store = await Store.open({ dir, timeoutMs: FOREVER_MS, tuning: { readSnapshotsMax: 2 } });
     await using db = new EraftLevel(store);
     await db.put('m', 'old');
     const snapshot = await store.snapshot();
-    // A snapshot that is never read expires after ten seconds.
+    // Read the snapshot once. Otherwise it would expire after ten seconds.
     for await (const _ of snapshot.scan());
     await run(db, () => snapshot.close());
   });

@@ -127,7 +127,7 @@ test(
         const watch = await get('watch?prefix=a', ROOT_TOKEN);
         writeFileSync(tokenFile, `${newToken}\n`);
         await server.waitForLog(/root-token-reloaded/);
-        // The kernel chooses a connection's listener thread, so this many reach all threads almost certainly.
+        // The kernel chooses a connection's listener thread. With 16 rounds, every thread is almost certainly asked.
         const answers = await Promise.all(Array.from({ length: 16 }, statuses));
         assert.deepEqual(answers, Array(16).fill([401, 404]));
         await assert.rejects(watch.text());
@@ -144,12 +144,14 @@ test('a new root token applies within two seconds of polling, and is logged only
     const events: unknown[] = [];
     let elapsedMs = 0;
     await new Promise<void>((onTimeUp) => {
+      // This fake timer does not wait. It changes the file before the first poll, and counts the time that would pass.
       const after = (ms: number, poll: () => void) => {
         writeFileSync(tokenFile, newToken);
         elapsedMs += ms;
         setImmediate(elapsedMs > 2_000 ? onTimeUp : poll);
         return { cancel: () => undefined };
       };
+      // Applying takes a turn of the event loop, so a log line that does not wait for it would come first.
       const apply = async (token: string): Promise<void> => void events.push(await nextTurn(token));
       const logger = createLogger((_level, _message, fields) => events.push(fields?.event));
       void watchRootTokenFile(tokenFile, ROOT_TOKEN, apply, logger, { ...systemClock({ keepAlive: false }), after });

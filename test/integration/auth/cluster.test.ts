@@ -1,6 +1,5 @@
-// Tests users and tokens across restarts, joins, restores from a backup, and unsafe recovery (making a new cluster from
-// one surviving data directory). The user list is replicated through Raft, and each node checks tokens against its own
-// copy.
+// Tests users and tokens across restarts, joins, restores from a backup, and unsafe recovery. The user list is
+// replicated through Raft, and each node checks tokens against its own copy.
 import assert from 'node:assert/strict';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';

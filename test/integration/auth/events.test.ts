@@ -36,10 +36,6 @@ authNodeTest('every interface records its deletions once, and only administrator
   );
   assert.doesNotMatch(JSON.stringify(auditLines), /secret/);
   assert.notDeepEqual(await usersOf('user'), []);
-  const [first, second] = await store.cluster.events({ limit: 2 });
-  assert.deepEqual(await store.cluster.events({ limit: 1, before: first?.id }), [second]);
-  for (const filter of [{ limit: 0 }, { limit: 2_001 }, { type: 'x' }])
-    await assert.rejects(store.cluster.events(filter), RangeError);
   const { stdout } = await eraft(['events', '--endpoints', node.address, '--token', ROOT_TOKEN]);
   assert.match(stdout, /range-deletion +ada .*1 key.*secret\//);
 
@@ -53,6 +49,17 @@ authNodeTest('every interface records its deletions once, and only administrator
   await assert.rejects(reader.cluster.events(), FORBIDDEN);
 });
 
+authNodeTest('events can be read in pages, and an invalid filter is rejected', async ({ store }) => {
+  await store.users.add('ada', {});
+  await store.put('a', 'x');
+  await store.deleteRange({ prefix: 'a' });
+  await eventually(async () => assert.equal((await store.cluster.events({ limit: 2 })).length, 2));
+  const [first, second] = await store.cluster.events({ limit: 2 });
+  assert.deepEqual(await store.cluster.events({ limit: 1, before: first?.id }), [second]);
+  for (const filter of [{ limit: 0 }, { limit: 2_001 }, { type: 'x' }])
+    await assert.rejects(store.cluster.events(filter), RangeError);
+});
+
 test('the audit log limits and counts small range deletions, and keeps every large one', () => {
   let nowMs = 0;
   const lines: unknown[] = [];
@@ -63,6 +70,7 @@ test('the audit log limits and counts small range deletions, and keeps every lar
   const actor = { protocol: 'http', remote: '127.0.0.1' };
   const record = (count: number | undefined) =>
     audit.recordEvent(actor, rangeDeletionEvent({ first: Buffer.from('a'), end: Buffer.from('b') }, count));
+  // A deletion is large from 100 keys, and `undefined` is an unknown count. Ten small ones per second are logged.
   for (let i = 0; i < 25; i++) record(99);
   record(100);
   record(undefined);

@@ -1,11 +1,11 @@
-// Tests per-user quotas (limits on request rate, bytes, connections and watches), and the limits on unauthenticated
-// clients. The permission `read: ['']` covers all keys, because every key has the empty prefix.
+// Tests the quotas and fair shares of users, and the limits on unauthenticated clients. The permission `read: ['']`
+// covers all keys, because every key has the empty prefix.
 import assert from 'node:assert/strict';
 import type { Socket } from 'node:net';
 import { test } from 'node:test';
 import { systemClock } from '../../../ts/base/clock.js';
 import { LIMITS } from '../../../ts/base/limits.js';
-import { FairShare, Quota, WORK_PER_REQUEST } from '../../../ts/kv/auth/quota.js';
+import { FairShare, KEY_WORK, Quota, WORK_PER_REQUEST } from '../../../ts/kv/auth/quota.js';
 import { COMMAND, type Command, CommandBuffer, createCommand } from '../../../ts/proto/command-batch.js';
 import { encodeHello } from '../../../ts/proto/connection-frames.js';
 import { authNodeTest, bearerHeader, createUserWithToken, HOUR_MS, ROOT_TOKEN } from '../../support/access-control.js';
@@ -36,6 +36,7 @@ test('work beyond a fair share delays a user in proportion, and idle time earns 
     share.chargeWork(mebibytes * 2 ** 20);
     return Math.round(share.workDelayMs);
   };
+  // A fair share covers 32 MiB of work in 125 ms. The first 200 ms cause no delay.
   assert.deepEqual([32, 32, 64].map(delayAfter), [0, 50, 300]);
   now += 300;
   assert.equal(delayAfter(0), 0);
@@ -63,7 +64,9 @@ authNodeTest("the work of a script counts towards its user's request quota", asy
 
 authNodeTest("range deletions and appends count towards their user's request quota by their work", async (node) => {
   const requestsChargedFor = async (call: () => Promise<unknown>) => (await chargesOf(node, call)).requests;
-  await Promise.all(Array.from({ length: 2_560 }, (_, i) => node.store.put(`k${i}`, '')));
+  // Deleting these keys is as much work as 10 requests, and so is copying the large value.
+  const keyCount = (10 * WORK_PER_REQUEST) / KEY_WORK;
+  await Promise.all(Array.from({ length: keyCount }, (_, i) => node.store.put(`k${i}`, '')));
   await node.store.put('large', 'x'.repeat(10 * WORK_PER_REQUEST));
   const token = await createUserWithToken(node.store, 'ada', { write: [''], limits: { requestsPerSecond: 1_000 } });
   const client = await node.client(token);
@@ -118,6 +121,7 @@ authNodeTest("a user's pipelined scripts keep their order among other commands w
 authNodeTest("a user cannot take all of a node's pattern subscriptions", async (node) => {
   const patterns = (prefix: string, length: number): string[] => Array.from({ length }, (_, i) => `${prefix}${i}*`);
   const eve = node.redis(await createUserWithToken(node.store, 'eve', { read: [''] }));
+  // A node allows 4,096 patterns, of which one user may have three quarters.
   await assert.rejects(eve.psubscribe(...patterns('a', 4_096)), /share/);
   await eve.psubscribe(...patterns('a', 3_072));
   await node.redis(await createUserWithToken(node.store, 'ada', { read: [''] })).psubscribe(...patterns('b', 100));
@@ -215,6 +219,7 @@ authNodeTest(
   'a user cannot take all connections of a listener',
   async (node) => {
     const token = await createUserWithToken(node.store, 'eve', {});
+    // A user gets about three quarters of each limit: 6 of 8 Redis connections, and 7 of 9 WebSockets.
     for (let i = 0; i < 6; i++) await node.redis(token).ping();
     assert.match(await sendInlineCommands(node.redisPort, `auth ${token}`), /^-TRYAGAIN/);
     assert.equal(await node.redis(ROOT_TOKEN).ping(), 'PONG');
@@ -225,17 +230,17 @@ authNodeTest(
   { tuning: { redisConnectionsMax: 8 }, connectionsMax: 9 },
 );
 
-authNodeTest(
-  'a WebSocket counts towards the connection limit before its hello, and an empty transaction writes nothing',
-  async (node) => {
-    const token = await createUserWithToken(node.store, 'eve', { limits: { connections: 1 } });
-    await TestWebSocket.open(node.port, '/v1/ws', bearerHeader(token));
-    assert.equal((await node.httpRequest(token, 'GET /v1/whoami')).status, 429);
-    const { revision } = await node.store.put('a', '');
-    await sendInlineCommands(node.redisPort, `auth ${ROOT_TOKEN}`, 'multi', 'exec');
-    assert.equal((await node.store.put('a', '')).revision, revision + 1);
-  },
-);
+authNodeTest('a WebSocket counts towards the connection limit before its hello', async (node) => {
+  const token = await createUserWithToken(node.store, 'eve', { limits: { connections: 1 } });
+  await TestWebSocket.open(node.port, '/v1/ws', bearerHeader(token));
+  assert.equal((await node.httpRequest(token, 'GET /v1/whoami')).status, 429);
+});
+
+authNodeTest('an empty Redis transaction writes nothing', async (node) => {
+  const { revision } = await node.store.put('a', '');
+  await sendInlineCommands(node.redisPort, `auth ${ROOT_TOKEN}`, 'multi', 'exec');
+  assert.equal((await node.store.put('a', '')).revision, revision + 1);
+});
 
 authNodeTest(
   "a user whose HTTP requests wait and fill its share of the memory does not delay another user's",

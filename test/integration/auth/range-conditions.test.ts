@@ -19,8 +19,10 @@ authNodeTest(
   async ({ store }) => {
     await store.cluster.split('m');
     const keyAt = (i: number): string => `a${i}`.padEnd(LIMITS.keyBytesMax, '-');
+    // Together, the keys are as large as the cost budget of a command, 64 MiB.
     const count = 2 ** 26 / LIMITS.keyBytesMax;
     await store.putAll(Array.from({ length: count }, (_, i) => ({ key: keyAt(i), value: '' })));
+    // The first range lies in one shard, and the second spans two.
     for (const lt of ['b', 'z']) {
       assert.equal((await store.transact([], { when: [{ lt, count: 1 }] })).ok, false);
       await assert.rejects(store.transact([{ delete: keyAt(0) }], { when: [{ lt, count }] }), {

@@ -61,6 +61,7 @@ authNodeTest('when a token is rotated under load, no write fails or is applied t
   token = issued.token;
   assert.equal((await node.httpRequest(oldToken, 'GET /v1/whoami')).status, 200);
   await node.advanceClock(HOUR_MS);
+  // Writes until a periodic check has found the old token expired, and the client has reconnected with the new one.
   for (let count = 1; (await client.users.whoami()).token?.id !== issued.id; count++)
     assert.equal((await client.increment('n')).value, count);
   assert.equal((await node.httpRequest(oldToken, 'GET /v1/whoami')).status, 401);

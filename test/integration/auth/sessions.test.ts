@@ -11,11 +11,11 @@ import {
 } from '../../../ts/proto/command-batch.js';
 import { encodeHello } from '../../../ts/proto/connection-frames.js';
 import { FRAME, FRAME_HEADER_BYTES, frameBody } from '../../../ts/proto/frame.js';
+import { BATCH_STATUS } from '../../../ts/proto/result-batch.js';
 import { type AuthNode, authNodeTest, bearerHeader, createUserWithToken } from '../../support/access-control.js';
 import { appendFrame, decodeResponse, SESSION_SECRET } from '../../support/simulated/frames.js';
 
-const APPLIED = 0;
-const AT_ONCE = 256;
+const REGISTRATIONS_PER_ROUND = 256;
 
 /** Connects a new user. Returns a function that sends writes together, and resolves with the last response. */
 async function connectUser({ store, address }: AuthNode, name: string) {
@@ -29,16 +29,17 @@ async function connectUser({ store, address }: AuthNode, name: string) {
       stampRequest(frame, FRAME.write, /* requestId */ i + 1, /* deadlineMs */ 60_000);
       socket.send(frame);
     }
+    let unanswered = frames.length;
     for await (const [message] of on(socket, 'message')) {
       const response = decodeResponse(message);
       if (response.kind === 'error') throw response.error;
-      if (response.kind === 'written' && --frames.length === 0) return response;
+      if (response.kind === 'written' && --unanswered === 0) return response;
     }
     return assert.fail();
   };
 }
 
-/** A client can name any owner, which the node must ignore. */
+/** Returns a frame that registers a session for `owner`. The node must ignore an owner that a client names. */
 function registerAs(owner: number): Buffer {
   const frame = encodeRegisterFrame(SESSION_SECRET);
   const body = replaceCommands(frameBody(frame), [createCommand(COMMAND.register, '', '', { owner })]);
@@ -47,9 +48,11 @@ function registerAs(owner: number): Buffer {
 
 authNodeTest('a user who fills the table of sessions evicts only its own', async (node) => {
   const [ada, eve] = [await connectUser(node, 'ada'), await connectUser(node, 'eve')];
-  const [ofAda, ofEve] = [await ada(registerAs(1)), await eve(registerAs(1))];
-  for (let count = 0; count < LIMITS.sessionsMax; count += AT_ONCE)
-    await eve(...Array.from({ length: AT_ONCE }, (_, i) => registerAs(2 + count + i)));
-  assert.equal((await ada(appendFrame('ada', 'x', { session: ofAda.revision, sequence: 1 }))).status, APPLIED);
-  assert.notEqual((await eve(appendFrame('eve', 'x', { session: ofEve.revision, sequence: 1 }))).status, APPLIED);
+  // A session's id is the revision of its registration.
+  const [adaSession, eveSession] = [(await ada(registerAs(1))).revision, (await eve(registerAs(1))).revision];
+  for (let count = 0; count < LIMITS.sessionsMax; count += REGISTRATIONS_PER_ROUND)
+    await eve(...Array.from({ length: REGISTRATIONS_PER_ROUND }, (_, i) => registerAs(2 + count + i)));
+  const adaWrite = await ada(appendFrame('ada', 'x', { session: adaSession, sequence: 1 }));
+  const eveWrite = await eve(appendFrame('eve', 'x', { session: eveSession, sequence: 1 }));
+  assert.deepEqual([adaWrite.status, eveWrite.status], [BATCH_STATUS.applied, BATCH_STATUS.sessionUnknown]);
 });

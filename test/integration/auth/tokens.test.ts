@@ -28,10 +28,9 @@ test('the expiry of a token is noticed even if the clock had passed it before an
   assert.ok(identity !== undefined && !EraftError.is(identity));
   assert.equal(accounts.pollTokenExpiry(), false);
   unixMs = 100;
-  assert.deepEqual(
-    [accounts.pollTokenExpiry(), identity.isStillValid?.(), accounts.pollTokenExpiry()],
-    [true, false, false],
-  );
+  assert.equal(accounts.pollTokenExpiry(), true, 'the expiry must be reported');
+  assert.equal(identity.isStillValid?.(), false);
+  assert.equal(accounts.pollTokenExpiry(), false, 'the expiry must be reported only once');
 });
 
 test('issuing a token removes another only if it has expired by the earliest clock, or is retired at once', () => {
@@ -40,6 +39,7 @@ test('issuing a token removes another only if it has expired by the earliest clo
     const [user] = applyUserChange(TABLE, request, { earliest, latest: 200 }).users;
     return user?.tokens.map(({ expiresAt }) => expiresAt);
   };
+  // The old token expires at 100. The new one expires at 205, its TTL after the latest clock.
   assert.deepEqual(expiryTimesAfterIssue(99), [100, 205]);
   assert.deepEqual(expiryTimesAfterIssue(100), [205]);
   assert.deepEqual(expiryTimesAfterIssue(99, { retireMs: 0 }), [205]);

@@ -3,6 +3,7 @@ import { readFile, rm, truncate, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { openBackupTarget } from '../../../ts/backup/target/location.js';
+import { EXIT } from '../../../ts/cli/exit.js';
 import { Store } from '../../../ts/index.js';
 import { chainAt, fileOf, LocationWriter, survey } from '../../support/backup-location.js';
 import { eraft } from '../../support/cli.js';
@@ -11,14 +12,16 @@ import { withTempDir } from '../../support/directories.js';
 test('backup list shows ranges and gaps, and backup verify finds truncated, invalid and missing files', () =>
   withTempDir(async (dir) => {
     const location = join(dir, 'backups');
+    // `chains` says for each chain that was found whether it passed.
     const verify = async (...flags: string[]) => {
       const { code, stdout } = await eraft(['backup', 'verify', location, '--json', ...flags]);
-      return [code, ...JSON.parse(stdout).chains.map(({ verified }: { verified: boolean }) => verified)];
+      return { code, chains: JSON.parse(stdout).chains.map(({ verified }: { verified: boolean }) => verified) };
     };
     assert.match((await eraft(['backup', 'verify', location])).stderr, /ERAFT_DATA_MISSING/);
 
     const target = openBackupTarget(location);
-    const writer = new LocationWriter(target);
+    const historyId = '0000000a';
+    const writer = new LocationWriter(target, { historyId });
     const store = await Store.open({ dir: join(dir, 'data') });
     try {
       await store.put('key', 'value');
@@ -27,27 +30,28 @@ test('backup list shows ranges and gaps, and backup verify finds truncated, inva
       await store.close();
     }
     assert.match((await eraft(['backup', 'list', location])).stdout, /^gap +\S+01\.000Z +\S+05\.000Z$/m);
-    assert.deepEqual(await verify(), [0, true, true]);
+    assert.deepEqual(await verify(), { code: EXIT.ok, chains: [true, true] });
 
     const first = await chainAt(target, { atMs: 1_000 });
     const path = join(location, first.full.name);
     await writeFile(path, (await readFile(path)).reverse());
-    assert.deepEqual(await verify(), [3, false, true]);
+    assert.deepEqual(await verify(), { code: EXIT.environment, chains: [false, true] });
     assert.equal((await survey(target)).index.defects[0]?.name, first.full.name, 'the damage must be marked');
+    // A truncated or missing full backup starts no chain, but is still reported as a problem.
     await truncate(path, first.full.bytes - 1);
-    assert.deepEqual(await verify(), [3, true]);
-    assert.deepEqual(await verify('--latest'), [0, true]);
+    assert.deepEqual(await verify(), { code: EXIT.environment, chains: [true] });
+    assert.deepEqual(await verify('--latest'), { code: EXIT.ok, chains: [true] });
 
     await writer.addIncrement(writer.pointAt(2_000), first.point);
     await rm(path);
-    assert.deepEqual(await verify(), [3, true]);
+    assert.deepEqual(await verify(), { code: EXIT.environment, chains: [true] });
 
     const { point } = await chainAt(target, { atMs: 5_000 });
     await writer.addIncrement(writer.pointAt(6_000), point, { file: fileOf('not a backup') });
-    assert.deepEqual(await verify('--latest'), [3, false]);
+    assert.deepEqual(await verify('--latest'), { code: EXIT.environment, chains: [false] });
 
     // A second writer has used the same sequence number.
     writer.sequence--;
     await writer.addIncrement(writer.pointAt(7_000), point, { file: fileOf('not a backup') });
-    assert.deepEqual(await verify('--history', '0000000a'), [3, false]);
+    assert.deepEqual(await verify('--history', historyId), { code: EXIT.environment, chains: [false] });
   }));

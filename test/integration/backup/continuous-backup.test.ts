@@ -34,7 +34,7 @@ for (const thread of ['caller', 'worker'] as const) {
     }));
 }
 
-test('a retention that is not named stays as it is, and deletes nothing from an earlier target', () =>
+test('setBackup keeps an omitted retention, but requires one for a new location that already has backups', () =>
   withTempDir(async (root) => {
     const [target, retentionMs] = [join(root, 'backups'), 30 * DAY_MS];
     await using store = await Store.open({ dir: join(root, 'data') });

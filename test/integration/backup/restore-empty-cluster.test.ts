@@ -36,7 +36,7 @@ async function contentsOf(store: Store): Promise<unknown[]> {
   return rows;
 }
 
-test('a backup that exceeds the temporary space is restored in parts, with its users and with higher revisions', () =>
+test('a backup that exceeds the temporary space is restored in subranges, with its users and higher revisions', () =>
   withTempDir(async (root) => {
     const [target, TMPDIR] = [join(root, 'backups'), join(root, 'tmp')];
     mkdirSync(TMPDIR);
@@ -53,11 +53,14 @@ test('a backup that exceeds the temporary space is restored in parts, with its u
 
     await using store = await Store.open({ dir: join(root, 'empty'), timeoutMs: 60_000 });
     const env = { ERAFT_ENDPOINTS: (await store.serve({ listen: '127.0.0.1:0' })).address, TMPDIR };
+    // The temporary store alone needs 16 MiB. With 18 MiB, a subrange may have about 0.5 MiB.
     assert.equal((await eraft(['restore', target, '--all', '--temp-space', '1MiB'], { env })).code, EXIT.usage);
     const { code, stderr } = await eraft(['restore', target, '--all', '--temp-space', '18MiB'], { env });
     assert.equal(code, EXIT.ok, stderr);
+    assert.match(stderr, /once for each subrange/);
 
     assert.deepEqual(await contentsOf(store), await contentsOf(source));
+    // A restore skips 2^32 revisions, so that no revision of the old cluster is reused.
     assert.ok(Number((await store.getEntry('0/100'))?.revision) > revision + 2 ** 32);
     const usersOf = async ({ users }: Store) =>
       (await users.list()).map((user) => ({ ...user, tokens: user.tokens.map(({ id }) => id) }));

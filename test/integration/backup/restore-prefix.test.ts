@@ -181,6 +181,7 @@ test("another cluster's backup changes existing keys only with --from-other-clus
 });
 
 test('a file of another program is not reported as damaged', async () => {
+  // An etcd snapshot is a bbolt file, which has this magic number at offset 16.
   const etcd = Buffer.concat([Buffer.alloc(16), Buffer.from('edda0ced', 'hex')]);
   for (const start of ['REDIS0011', '{"key":"a"}', etcd, gzipSync('backup')]) {
     const { stderr } = await restore('- --all --merge', Buffer.concat([Buffer.from(start), Buffer.alloc(4_096)]));
@@ -210,6 +211,7 @@ test('--at restores the newest point that is not after it, warns of a gap, and r
 
 test('temporary files are private, and a signal removes them', async () => {
   const session = Session.withPipes(['restore', '-', '--dir', join(dir, 'never')], env);
+  // Only the signature of a backup arrives, so the restore waits for more input.
   session.type('ERAFTSNP');
   await eventually(() => assert.equal(readdirSync(env.TMPDIR, { recursive: true }).length, 2));
   const modes = readdirSync(env.TMPDIR).map((name) => statSync(join(env.TMPDIR, name)).mode & 0o777);
@@ -230,7 +232,7 @@ test('the settings of a chain are those of its restore point, not of its full ba
   assert.match(stderr, /--read-lease-ms 500/);
 });
 
-test('the file of a copy of the data directory needs --from-other-cluster, and an older one of its own does not', async () => {
+test("a backup of a copied data directory needs --from-other-cluster, but the cluster's own does not", async () => {
   const backUp = async (name: string): Promise<Uint8Array> => {
     await using source = await Store.open({ dir: join(dir, name), timeoutMs: 60_000 });
     await source.put('key', name);
@@ -246,8 +248,12 @@ test('the file of a copy of the data directory needs --from-other-cluster, and a
   assert.deepEqual(await restoreCounts(`${args} --from-other-cluster`, foreign), { ...NONE, overwritten: 1 });
 });
 
-test('a restore ignores the settings that it does not use, and names TMPDIR if it cannot write there', async () => {
-  const [args, input] = [['restore', '-', '--dir', join(dir, 'new')], await buffer(store.backup())] as const;
+test('a restore names TMPDIR if it cannot write there', async () => {
+  const [args, input] = [['restore', '-', '--dir', join(dir, 'never')], await buffer(store.backup())] as const;
   assert.match((await eraft(args, { env: { TMPDIR: join(dir, 'absent') }, input })).stderr, /TMPDIR/);
+});
+
+test('a restore ignores an invalid value of a setting that it does not use', async () => {
+  const [args, input] = [['restore', '-', '--dir', join(dir, 'new')], await buffer(store.backup())] as const;
   assert.equal((await eraft(args, { env: { ERAFT_LISTEN: 'tcp://10.0.0.1:2460' }, input })).code, EXIT.ok);
 });

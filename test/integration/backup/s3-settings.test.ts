@@ -19,6 +19,7 @@ import type { EraftError } from '../../../ts/base/errors.js';
 import { issueNodeCert, UNTRUSTED_CA, writePemFiles } from '../../support/certificates.js';
 import { S3Server } from '../../support/s3-server.js';
 
+/** The proxy's password is this text followed by `@`, which a URL must encode as `%40`. */
 const PASSWORD = 'proxy-secret';
 const ROLE_KEY = 'ERAFTTESTACCESSKEY';
 const HOSTS = [
@@ -63,7 +64,10 @@ function forwardToS3(incoming: IncomingMessage, response: ServerResponse, path: 
 const credentials = { AccessKeyId: ROLE_KEY, SecretAccessKey: s3.environment.AWS_SECRET_ACCESS_KEY };
 const Expiration = '2100-01-01T00:00:00Z';
 
-/** Plays STS, and terminates TLS for the S3 server. That server knows no virtual hosts, so their uploads end here. */
+/**
+ * The TLS endpoint answers as AWS STS, and forwards path-style requests to the S3 server. That server does not support
+ * virtual-hosted buckets, so uploads to them are acknowledged and discarded.
+ */
 const tlsPort = await listen(
   createTlsServer({ cert: pems.cert, key: pems.key }, (incoming, response) => {
     const { host = '', authorization = '' } = incoming.headers;
@@ -85,7 +89,7 @@ const metadataPort = await listen(
   ),
 );
 
-/** Leads every tunnel to the TLS endpoint, and every plain request to the S3 server. */
+/** Connects every tunnel to the TLS endpoint, and forwards every plain request to the S3 server. */
 function listenAsProxy(server: Server): Promise<number> {
   const admits = ({ headers }: IncomingMessage): boolean => {
     seen.proxied.add(headers.host?.split(':')[0] ?? '');
@@ -133,6 +137,7 @@ async function openWith({ endpoint, region, env, config = '' }: Settings) {
   return openBackupTarget(`s3://backups/p${query && '?'}${query}`);
 }
 
+/** `proxied` lists the hosts that must be reached through the proxy. */
 const ROUTES: Record<string, Settings & { proxied: string[] }> = {
   AWS_CA_BUNDLE: { endpoint: DIRECT, env: { HTTPS_PROXY: '' }, config: `ca_bundle = ${otherCaPath}`, proxied: [] },
   ca_bundle: {
@@ -249,7 +254,7 @@ for (const [name, [settings, base, region = 'us-east-1']] of Object.entries(ADDR
     assert.deepEqual([seen.url, seen.region], [`${base}/p/eraft.object`, region]);
   });
 
-const FAILURES: Record<string, [Settings, code: string, setting: string]> = {
+const FAILURES: Record<string, [Settings, code: string, mention: string]> = {
   'an unknown CA': [{ endpoint: DIRECT, env: { AWS_CA_BUNDLE: '', HTTPS_PROXY: '' } }, 'ERAFT_IO', 'AWS_CA_BUNDLE'],
   'another CA behind a proxy': [{ endpoint: NAMED, env: { AWS_CA_BUNDLE: otherCaPath } }, 'ERAFT_IO', 'AWS_CA_BUNDLE'],
   'another host name behind a proxy': [{ endpoint: 'https://other.test' }, 'ERAFT_IO', 'ERR_TLS_CERT_ALTNAME_INVALID'],
@@ -263,13 +268,13 @@ const FAILURES: Record<string, [Settings, code: string, setting: string]> = {
   'a SOCKS proxy': [{ env: { HTTPS_PROXY: `socks5://user:${PASSWORD}@host` } }, 'ERAFT_CONFIG', 'HTTPS_PROXY'],
 };
 
-for (const [name, [settings, code, setting]] of Object.entries(FAILURES))
-  test(`the error for ${name} names the setting, and not the proxy's password`, async () => {
+for (const [name, [settings, code, mention]] of Object.entries(FAILURES))
+  test(`the error for ${name} names the setting or cause, and not the proxy's password`, async () => {
     await assert.rejects(
       (await openWith(settings)).put('eraft.object', [Buffer.from('small')]),
       (error: EraftError) => {
         assert.equal(error.code, code);
-        assert.ok(error.message.includes(setting), error.message);
+        assert.ok(error.message.includes(mention), error.message);
         return !inspect(error).includes(PASSWORD);
       },
     );

@@ -1,5 +1,4 @@
-// Tests backup, restore and unsafe recovery (making a new cluster from one surviving data directory) of a cluster with
-// four shards. The shards start at the keys '', '9', 'i' and 'r'.
+// Tests backup, restore and unsafe recovery of a cluster with four shards, which start at '', '9', 'i' and 'r'.
 import assert from 'node:assert/strict';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -152,9 +151,10 @@ test(
           const replicaCount = nodes.find(({ id }) => id === 1)?.shardReplicas;
           const areMovesComplete = shards.every(({ nodes, learners }) => nodes.length === 3 && learners.length === 0);
           const isSettled = areMovesComplete && replicaCount === 4 - missingShards.length;
-          if (isSettled && missingShards.length === 1)
+          if (isSettled && missingShards.length === 1) {
             missingStart = Buffer.from(missingShards[0]?.start ?? '').toString();
-          if (isSettled && missingShards.length === 1) break;
+            break;
+          }
           await new Promise((resolve) => setTimeout(resolve, 100));
         }
         await client.close();

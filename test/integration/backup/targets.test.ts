@@ -136,7 +136,7 @@ test('a hung directory blocks no other, and its aborted changes are dropped', { 
   controller.abort();
   releaseFifo(fifo);
   await settled;
-  for (const change of changes) await assert.rejects(change);
+  for (const change of changes) await assert.rejects(change, { code: 'ERAFT_ABORTED' });
   assert.deepEqual([await listing, await readdir(path)], [{ 'eraft.a': SMALL.length }, ['eraft.a']]);
 });
 
@@ -151,13 +151,17 @@ test('S3 fails while the server is down, and then lists more than one page', asy
   assert.deepEqual(Object.keys(await sizes(target)), names);
 });
 
-test('S3 outlasts throttling, and does not take a page of a proxy for an empty listing', async (context) => {
+test('S3 retries an upload that is throttled', async (context) => {
   let requestCount = 0;
   const target = await faultyTarget(context, (_, response) => {
     if (++requestCount <= 4) response.writeHead(503).end('<Error><Code>SlowDown</Code></Error>');
-    else response.end('<html><body>Please sign in</body></html>');
+    else response.end();
   });
   await target.put('eraft.a', [SMALL]);
+});
+
+test("S3 does not mistake a proxy's HTML page for an empty listing", async (context) => {
+  const target = await faultyTarget(context, (_, response) => response.end('<html><body>Please sign in</body></html>'));
   await assert.rejects(sizes(target), { code: 'ERAFT_IO', message: /not from S3/ });
 });
 

@@ -71,8 +71,9 @@ for (const [workload, expected] of [
   ['ycsb-e', { scan: 95, insert: 5 }],
   ['ycsb-f', { read: 100, update: 50 }],
 ] as const) {
-  test(`100 operations of ${workload} send about ${JSON.stringify(expected)}, and miss no key`, async () => {
+  test(`${workload} sends about ${JSON.stringify(expected)} per 100 operations, and misses no key`, async () => {
     const types = (await (await setUp(workload)).run(4_000)).map(({ type }) => type);
+    // Percentages, rounded to multiples of 5.
     const rounded = sharesOf(types, 4_000).map(([type, share]) => [type, 5 * Math.round(share * 20)]);
     assert.deepEqual(Object.fromEntries(rounded), expected);
   });
@@ -90,7 +91,7 @@ test('concurrent read-modify-writes each write the key that they read', async ()
 
 test('reads prefer the latest insert, but only once all earlier inserts have completed or failed', async () => {
   const { source, run, failSlowPut } = await setUp('ycsb-d');
-  const slowInsert = source.send('insert', 1);
+  const slowInsert = source.send('insert', /* caller */ 1);
   const [inserted] = await run(1, () => 'insert');
   assert.ok((await run(500, () => 'get')).every(({ type, key }) => type === 'read' && key !== inserted?.key));
   failSlowPut();
@@ -199,6 +200,7 @@ test('a miss is an error only for a linearizable read of a key that was filled',
     const read = () => source.send('get', 0).catch((error) => error.code);
     return [...new Set(await Promise.all(Array.from({ length: 100 }, read)))].sort();
   };
+  // Every read misses, and `undefined` stands for no error. Only the default, 'latest', also reads the inserted key.
   assert.deepEqual(await errorsOf({ distribution: 'uniform' }), ['KEY_MISSING']);
   assert.deepEqual(await errorsOf({}), ['KEY_MISSING', undefined]);
   assert.deepEqual(await errorsOf({ consistency: 'stale' }), [undefined]);

@@ -131,13 +131,16 @@ test('open loop: the generator never runs ahead of its schedule, and does not sp
   }
 });
 
-test('a measurement of operations without I/O ends, and a busy generator is reported as the limit', async () => {
+test('a measurement of operations without I/O ends', async () => {
   const measurement = await measure(
     { callers: 2, seconds: 0.05 },
     putsOf(async () => {}),
   );
   assert.ok(measurement.seconds >= 0.05 && measurement.operations > 0 && !measurement.interrupted);
   assert.ok(measurement.utilization > 0);
+});
+
+test('a fully utilized load generator causes a warning', async () => {
   const result = await resultOf([1]);
   assert.deepEqual([describeCaveats(result).length, describeCaveats({ ...result, utilization: 1 }).length], [0, 1]);
 });
@@ -162,7 +165,10 @@ test('a second without successes has no latency, and failures after the end are 
     [[0, undefined]],
   );
   assert.deepEqual([errors, kinds.put?.latency], [{ RangeError: 2 }, null]);
-  assert.doesNotMatch(renderSweep([await resultOf(['ERAFT_TIMEOUT'])], false), /µs/);
+});
+
+test('a step of a sweep without successes shows no latency', async () => {
+  assert.doesNotMatch(renderSweep([await resultOf(['ERAFT_TIMEOUT'])], /* interrupted */ false), /µs/);
 });
 
 test('percentiles are within 0.1% of the exact values, and merging does not change them', () => {
@@ -187,12 +193,13 @@ const repeat = <T>(count: number, item: T): T[] => Array(count).fill(item);
 test('operations that failed or never started rank as the slowest in a latency threshold', async () => {
   const latencies = [latencyLimitFromOption('p99=2ms', ['put'])];
   const thresholds = { ...NO_ERRORS, errors: amountFromOption('--max-errors', '2%'), latencies };
+  // Returns whether the error threshold has passed, and whether the latency threshold has.
   const verdicts = async (outcomes: (number | string)[], notStarted = 0) =>
     judge(await resultOf(outcomes, notStarted), 0, thresholds).map(({ passed }) => passed);
   assert.deepEqual(await verdicts([...repeat(99, 1), 'ERAFT_TIMEOUT']), [true, true]);
   assert.deepEqual(await verdicts([...repeat(98, 1), 3, 'ERAFT_TIMEOUT']), [true, false]);
   assert.deepEqual(await verdicts([...repeat(98, 1), ...repeat(2, 'ERAFT_TIMEOUT')]), [true, false]);
-  assert.deepEqual(await verdicts(repeat(98, 1), 2), [true, false]);
+  assert.deepEqual(await verdicts(repeat(98, 1), /* notStarted */ 2), [true, false]);
   assert.deepEqual(await verdicts(['ERAFT_TIMEOUT']), [false, false]);
 });
 
@@ -253,9 +260,13 @@ test('the noise of a single run is that of its batches', async () => {
   assert.equal(verdictOf('put p50', baseline, await runOf([13])), 'inconclusive');
 });
 
-test('new failures are a regression, and different loads are compared only by force', async () => {
+test('new failures are a regression', async () => {
   const [good, failing] = [await resultOf([1, 1]), await resultOf([1, 'ERAFT_TIMEOUT'])];
   for (const name of ['errors', 'put p99']) assert.equal(verdictOf(name, [[good]], [[failing]]), 'regression');
+});
+
+test('runs with different plans are compared only by force', async () => {
+  const good = await resultOf([1, 1]);
   const larger = { ...good, plan: { ...PLAN, valueBytes: 11 } };
   assert.throws(() => verdictOf('put p99', [[good]], [[larger]]), UsageError);
   assert.equal(verdictOf('errors', [[good]], [[larger]], /* force */ true), 'within tolerance');
@@ -287,15 +298,17 @@ test('open loop: a phase delays the first operation', async () => {
   assert.deepEqual([operations, notStarted], [0, 0]);
 });
 
-test('a relative throughput is neither rounded up nor above 100%', async () => {
+test('a relative throughput is the share of the due operations that succeeded, and at most 100%', async () => {
   const thresholds = { ...NO_ERRORS, throughput: amountFromOption('--min-throughput', '99%') };
+  // At the target rate of one per second, two operations were due.
   const result = { ...(await resultOf([1])), seconds: 2.01 };
   const percents = [1, 2, 4].map((operations) => judge({ ...result, operations }, 1, thresholds)[1]?.actual);
   assert.deepEqual(percents, [50, 100, 100]);
 });
 
 test('operations that never started are errors if others failed', async () => {
-  const errorCount = async (outcomes: (number | string)[]) => (await resultOf(outcomes, 7)).thresholds[0]?.actual;
+  const errorCount = async (outcomes: (number | string)[]) =>
+    (await resultOf(outcomes, /* notStarted */ 7)).thresholds[0]?.actual;
   assert.deepEqual([await errorCount([1, 'ERAFT_TIMEOUT']), await errorCount([1, 1])], [8, 0]);
 });
 

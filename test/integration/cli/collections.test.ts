@@ -14,6 +14,7 @@ import { querySource } from '../../../ts/redis/client/query.js';
 import { describeCollections, fillCollections } from './sample-collections.js';
 import { positionIn, transferTest } from './transfer.js';
 
+/** The elements of a list that has three parts. */
 const LONG = Array.from({ length: 2_100 }, (_, i) => `${i}`);
 
 transferTest('an export has the collections of its snapshot, and an import replaces them', async ({ store, run }) => {
@@ -36,6 +37,7 @@ transferTest('an export and an import resume at the start of a collection', asyn
   await store.put('a', 'x');
   await store.redis('rpush', 'list', ...LONG);
   const lines = (await run(['export'])).stdout.split(/(?<=\n)/);
+  // The lines are the header, the key 'a', the three parts of the list, and the trailer. `--resume` counts from 1.
   const truncated = lines.slice(0, 4).join('');
   assert.equal((await run(['import', '-', '--overwrite'], lines.toSpliced(3, 1).join(''))).code, EXIT.failure);
   assert.equal((await run(['import', '-', '--resume', '4'], lines.join(''))).code, EXIT.usage);

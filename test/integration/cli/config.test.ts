@@ -90,15 +90,16 @@ test('a missing or malformed file is rejected', () => {
   const toml = usageErrorOf(() => load({}, {}, file('c.toml', 'id = 1\na = = 1'))).message;
   // The error is in line 2.
   assertMentions(toml, 'TOML', 2);
-  // A byte order mark does not make a file malformed.
-  assert.equal(load({}, {}, file('marked.json', '\ufeff{"id": 7}')).get('id')?.value, 7);
-  assert.throws(
-    // A well-formed value can be rejected too: this budget is larger than the machine's memory.
-    () => buildServeConfig(load({ memoryBytes: '1000000GiB' })),
-    configErrorMentioning('memoryBytes'),
-  );
   assertGolden('malformed JSON', usageErrorOf(() => load({}, {}, file('c.json', '{'))).message);
   assertGolden('JSON that is not an object', usageErrorOf(() => load({}, {}, file('d.json', '[1]'))).message);
+});
+
+test('a file may start with a byte order mark', () => {
+  assert.equal(load({}, {}, file('marked.json', '\ufeff{"id": 7}')).get('id')?.value, 7);
+});
+
+test("a memory budget that exceeds the machine's memory is rejected", () => {
+  assert.throws(() => buildServeConfig(load({ memoryBytes: '1000000GiB' })), configErrorMentioning('memoryBytes'));
 });
 
 test('an invalid value is rejected with the name of its flag or variable', () => {
@@ -192,6 +193,7 @@ test('an unknown name, an option or an unusable value in tuning is rejected by n
 
 test('a small maxLogBytes gets small segments, down to a minimum', () => {
   const segmentBytesOf = (maxLogBytes: string) => buildServeConfig(load({ maxLogBytes })).limits.segmentBytes;
+  // A segment is an eighth of maxLogBytes, within 20.125 MiB to 64 MiB. The log must hold four segments.
   assert.deepEqual(['4GiB', '256MiB', '81MiB'].map(segmentBytesOf), [64 * MiB, 32 * MiB, 20.125 * MiB]);
   assert.throws(() => segmentBytesOf('80MiB'), configErrorMentioning('maxLogBytes'));
 });

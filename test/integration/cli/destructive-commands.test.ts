@@ -35,12 +35,16 @@ const COMMANDS = [
   ['user remove ada', undefined, 'user'],
 ] as const;
 
-/** Returns the id of a new event, after which all earlier ones are stored. */
-async function markLog(count: number): Promise<number> {
-  await store.cluster.setCostBudgets({ restricted: (16 + count) * 2 ** 20 });
+/**
+ * Adds a marker to the event log by changing a setting to a value that is unique to `markerNumber`. Returns the
+ * marker's id once it is stored, and thus all earlier events are.
+ */
+async function markLog(markerNumber: number): Promise<number> {
+  const budget = (16 + markerNumber) * 2 ** 20;
+  await store.cluster.setCostBudgets({ restricted: budget });
   return await eventually(async () => {
     const events = await store.cluster.events({ type: 'setting' });
-    return events.find(({ message }) => message.includes(`${(16 + count) * 2 ** 20}`))?.id ?? assert.fail();
+    return events.find(({ message }) => message.includes(`${budget}`))?.id ?? assert.fail();
   });
 }
 

@@ -34,6 +34,7 @@ test('after SIGTERM a node is not ready but serves, until SIGINT ends the drain 
     const { status, headers } = await fetch(`http://${address}/v1/kv/a`, { method: 'PUT', body: 'b' });
     assert.deepEqual([status, headers.get('connection')?.includes('close')], [200, true]);
     const { nodes } = (await (await fetch(`http://${address}/v1/status`)).json()) as ClusterStatus;
+    // The status says that no quorum can count on any replica of this node.
     assert.equal(nodes[0]?.replicationFault?.kind, 'node');
     child.kill('SIGINT');
     assert.deepEqual(await once(child, 'exit'), [0, null]);
@@ -54,7 +55,7 @@ for (const [name, signal, flags] of [
   );
 }
 
-test('a node stops in order although a Redis command waits for a quorum', TIMEOUT, (t) =>
+test('a node shuts down cleanly although a Redis command waits for a quorum', TIMEOUT, (t) =>
   withTempDir(async (dir) => {
     const peers = `--peers=1=127.0.0.1:${await freePort()},2=127.0.0.1:${await freePort()}`;
     const redisPort = await freePort();

@@ -19,6 +19,10 @@ import { BINARY, type TransferFixture, transferTest } from './transfer.js';
 type Word = string | number | Buffer;
 /** A string is split at its spaces. */
 type Command = string | Word[];
+/**
+ * How an import treats an item. 'skipped' needs `--skip-unsupported`, a `LossKind` needs `--accept-loss`, and 'refused'
+ * fails even with `--skip-unsupported`.
+ */
 type Outcome = 'copied' | 'skipped' | 'refused' | LossKind;
 
 interface RedisItem {
@@ -39,7 +43,7 @@ const script = (body: string): Word[] => ['eval', body, 1, 'k'];
 const DELIVERIES = script(
   "local all = redis.call('xpending', KEYS[1], 'g', '-', '+', 9) for _, p in ipairs(all) do p[3] = 0; p[4] = tostring(p[4]) end return all",
 );
-const HAS_TTL = script("return math.ceil(redis.call('pttl', KEYS[1]) / 3600000)");
+const TTL_HOURS = script("return math.ceil(redis.call('pttl', KEYS[1]) / 3600000)");
 
 const copied = (write: Command[], ...read: Command[]): RedisItem => ({ outcome: 'copied', write, read });
 const skipped = (...write: Command[]): RedisItem => ({ outcome: 'skipped', write });
@@ -47,7 +51,7 @@ const lost = (outcome: LossKind, write: Command[], ...read: Command[]): RedisIte
 
 const REDIS_ITEMS: Record<string, RedisItem> = {
   'a binary string': copied([['set', BINARY, BINARY]], ['get', BINARY]),
-  'an empty string with a TTL': copied([['set', 'k', '', 'ex', 7_200]], 'get k', HAS_TTL),
+  'an empty string with a TTL': copied([['set', 'k', '', 'ex', 7_200]], 'get k', TTL_HOURS),
   'the largest string': copied([`setrange k ${LIMITS.valueBytesMax - 1} x`], 'get k'),
   'a bitmap': copied(['setbit k 70000 1'], 'bitpos k 1', 'get k'),
   'a sparse HyperLogLog': copied(['pfadd k a b c'], 'get k', 'pfcount k'),
@@ -56,7 +60,7 @@ const REDIS_ITEMS: Record<string, RedisItem> = {
     [['hset', 'k', ...MANY, '', BINARY], 'expire k 7200'],
     'hlen k',
     ['hget', 'k', ''],
-    HAS_TTL,
+    TTL_HOURS,
   ),
   'a list': copied([['rpush', 'k', '', BINARY, ...MANY]], 'lrange k 0 -1'),
   'a set': copied([['sadd', 'k', BINARY, ...MANY]], 'scard k', ['sismember', 'k', BINARY]),
@@ -180,6 +184,7 @@ for (const program of ['redis-server', 'eraft-redis8', 'valkey-server']) {
     await readWhile(() => eventually(async () => assert.equal(await source.client.exists('expiring'), 0)));
     await readWhile(() => source.client.save());
     const [write, save] = [() => source.client.set('k', 'v'), () => source.client.save()];
+    // Resuming succeeds here. It fails below, once the source has been written to.
     await readWhile(save, lastPosition);
     await assert.rejects(
       readWhile(() => write().then(save)),
@@ -245,6 +250,7 @@ transferTest('etcd: users that cannot be listed are a loss', async (fixture) => 
     await etcd.post('auth/role/add', { name });
     await etcd.post('auth/user/grant', { user: name, role: name });
   }
+  // The range from a zero byte to a zero byte means all keys, and the default permission is to read.
   await etcd.post('auth/role/grant', { name: 'ada', perm: { key: 'AA==', range_end: 'AA==' } });
   await etcd.post('auth/enable', {});
   await assertOutcome(fixture, etcd.url.replace('//', '//ada:p@'), 'users');
@@ -265,15 +271,15 @@ transferTest('an import into a range that has keys needs --overwrite', async ({ 
   await redis.client.pipeline().set('p/k', 'new').select(3).set('p/k', 'new').exec();
   await etcd.post(...put('p/k', 'new'));
   const kv = store.as('utf8', 'utf8');
-  const [first, third] = ['p/k', '__redis_db:3:p/k'];
+  const [inDatabase0, inDatabase3] = ['p/k', '__redis_db:3:p/k'];
   const cases: [existing: string, source: string[], code: number][] = [
-    [first, ['-'], EXIT.usage],
-    [first, [etcd.url], EXIT.usage],
-    [first, [redis.url], EXIT.usage],
-    [third, [redis.url, '--prefix', 'p/'], EXIT.usage],
-    [third, [`${redis.url}/3`], EXIT.usage],
-    [third, [`${redis.url}/0`], EXIT.ok],
-    [first, [`${redis.url}/3`], EXIT.ok],
+    [inDatabase0, ['-'], EXIT.usage],
+    [inDatabase0, [etcd.url], EXIT.usage],
+    [inDatabase0, [redis.url], EXIT.usage],
+    [inDatabase3, [redis.url, '--prefix', 'p/'], EXIT.usage],
+    [inDatabase3, [`${redis.url}/3`], EXIT.usage],
+    [inDatabase3, [`${redis.url}/0`], EXIT.ok],
+    [inDatabase0, [`${redis.url}/3`], EXIT.ok],
     ['other', ['-', '--prefix', 'p/'], EXIT.ok],
   ];
   for (const [existing, source, code] of cases) {

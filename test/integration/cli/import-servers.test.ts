@@ -139,10 +139,11 @@ transferTest('an import from Redis uses TLS and a password, which no error shows
   await redis.client.set('a', 'v');
   await redis.client.call('ACL', 'SETUSER', 'root', 'on', `>${PASSWORD}`, '~*', '+@read', '+@transaction', '+info');
   await redis.client.config('SET', 'requirepass', PASSWORD);
-  const tls = ['--source-tls-ca', ca, '--source-tls-cert', cert, '--source-tls-key', key];
+  const tlsWithoutCa = ['--source-tls-cert', cert, '--source-tls-key', key];
+  const tls = ['--source-tls-ca', ca, ...tlsWithoutCa];
   const url = (credentials: string) => `rediss://${credentials}@127.0.0.1:${port}`;
   assertFailsWithoutPassword(await run(['import', url('root:hunter2'), ...tls]), EXIT.failure);
-  assertFailsWithoutPassword(await run(['import', url(CREDENTIALS), ...tls.slice(2)]), EXIT.failure);
+  assertFailsWithoutPassword(await run(['import', url(CREDENTIALS), ...tlsWithoutCa]), EXIT.failure);
   assert.equal((await run(['import', url(CREDENTIALS), ...tls, ...ACCEPT_LOSSES])).code, EXIT.ok);
   assert.ok(await store.has('a'));
   writeFileSync(join(dir, 'password'), `${PASSWORD}\n`);
@@ -168,6 +169,7 @@ transferTest(
     await etcd.gateway.call('auth/user/grant', { user: 'root', role: 'root' });
     await etcd.gateway.call('auth/enable', {});
     assertFailsWithoutPassword(await run(['import', ...etcd.source('root:hunter2@')]), EXIT.failure);
+    // The password is correct, but the option that names the CA is left out.
     assertFailsWithoutPassword(await run(['import', ...etcd.source(`${CREDENTIALS}@`).slice(0, 1)]), EXIT.failure);
     environment.ERAFT_SOURCE_PASSWORD = PASSWORD;
     assert.equal(

@@ -1,4 +1,4 @@
-// Tests `eraft lock` with real processes. A session closes only when every process of the command has ended.
+// Tests `eraft lock` with real processes. `closed` resolves only when every process of the command has ended.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EXIT } from '../../../ts/cli/exit.js';

@@ -1,5 +1,4 @@
-// Tests that the default for busy polling in `eraft serve` depends on the available CPUs. With busy polling, a thread
-// spins for up to `pollMicros` before it sleeps, which lowers latency but costs CPU time.
+// Tests that the default for busy polling in `eraft serve` depends on the available CPUs.
 //
 // Needs: Linux, taskset
 import assert from 'node:assert/strict';

@@ -80,6 +80,7 @@ test('a node that has no descriptors left still answers /metrics and INFO', { ti
       assert.equal(spawnSync('prlimit', [`--pid=${node.pid}`, '--nofile=3']).status, 0);
 
       assert.match(await exchange(web, 'GET /metrics HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n'), /^HTTP\/1.1 200/);
+      // Measuring the memory needs a descriptor, so INFO reports 0.
       assert.match(await exchange(redis, 'INFO memory\r\n'), /used_memory:0\b/);
     } finally {
       node.kill('SIGKILL');

@@ -28,10 +28,12 @@ test('the flag turns leases on, and a later change is audited', TIMEOUT, async (
   t.after(() => supervisor.end('SIGTERM'));
   await supervisor.ready();
   const runCli = (...args: string[]) => eraft(args, { env: { ERAFT_ENDPOINTS: supervisor.endpoints } });
+  // Wherever leases are enabled, a warning says that the clock of a paused virtual machine makes them unsafe.
   await supervisor.waitForOutput(/500 ms.*virtual machine/);
   assert.match((await runCli('status')).stdout, /read leases: 500 ms/);
   assert.match((await runCli('cluster', 'set', 'read-lease-ms', '200')).stderr, /virtual machine/);
   await supervisor.waitForOutput(/nodes\.readLease.*200/);
+  // The flag now differs from the cluster's setting, so the node logs the command that would make them agree.
   await supervisor.waitForOutput(/eraft cluster set read-lease-ms 500/);
 });
 

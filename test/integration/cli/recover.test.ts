@@ -1,5 +1,4 @@
-// Tests unsafe recovery with `eraft recover`, which makes a new cluster from one remaining data directory after a
-// quorum is lost permanently. It keeps the old data in the subdirectory `before-recovery`.
+// Tests unsafe recovery with `eraft recover`, which keeps the old data in the subdirectory `before-recovery`.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -72,12 +71,12 @@ type Machines = Awaited<ReturnType<typeof createMachines>>;
 async function loseQuorumUnderLoad({ endpoint, startMember }: Machines) {
   const [node1, node2, node3] = await Promise.all([startMember(1), startMember(2), startMember(3)]);
   // This waits for the cluster to form, which may take longer than the timeout of `oldClient`.
-  const survivor = await Client.connect(endpoint(1), { timeoutMs: 30_000 });
+  const node1Client = await Client.connect(endpoint(1), { timeoutMs: 30_000 });
   const oldClient = await Client.connect(IDS.map(endpoint), { timeoutMs: 3_000 });
   let revision = 0;
   for (let i = 0; i < KEY_COUNT; i++) ({ revision } = await oldClient.put(`key-${i}`, `${i}`, { timeoutMs: 30_000 }));
-  await survivor.get('key-0', { consistency: 'stale', minRevision: revision });
-  await survivor.close();
+  await node1Client.get('key-0', { consistency: 'stale', minRevision: revision });
+  await node1Client.close();
   const writer = (async () => {
     for (let i = KEY_COUNT; ; i++) await oldClient.put(`key-${i}`, `${i}`);
   })();
@@ -282,7 +281,8 @@ test('a corrupt log is recovered only with --force, and is unchanged until the r
 test('a survivor whose corrupt log names a shard that its store lacks is recovered up to the corruption', () =>
   withTempDir(async (dir) => {
     await createFilledStore(dir, /* splitKey */ 'key-5');
-    // This writes a checkpoint that lists the new shards. A whole node might also compact the flushed entries.
+    // Opening the storage engine writes a checkpoint that lists the new shards. `Store.open` might also compact the
+    // log, whose entries the recovery needs.
     await (await openStorage({ dir, onProgress: () => undefined })).close();
     rmSync(join(dir, 'store'), { recursive: true });
     corruptLog(dir);

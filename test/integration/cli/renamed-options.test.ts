@@ -22,6 +22,7 @@ for (const [former, name] of RENAMED_OPTIONS)
     withTempDir(async (dir) => {
       const isServeOption = OPTIONS.some((option) => option.name === name);
       const command = isServeOption ? ['serve', '--print-config'] : ['get', 'key'];
+      // The flag `--data-dir` is still accepted as an alias. Only the variable and the key in a file are refused.
       if (former === 'dataDir') assert.match((await eraft([...command, '--data-dir', '/srv/x'])).stdout, /\/srv\/x/);
       else {
         await assertNames(flagName(name), [...command, flagName(former), '1']);

@@ -1,9 +1,11 @@
-// Tests automatic splitting in a cluster of real processes, and how the CLI reports the cause of a split.
+// Tests automatic splitting in a cluster of three real processes, how the CLI reports the cause of a split, and the
+// commands that set the split size and the cost budgets.
 import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { test } from 'node:test';
+import { after, before, test } from 'node:test';
+import { EXIT } from '../../../ts/cli/exit.js';
 import { Client } from '../../../ts/client.js';
 import { eraft } from '../../support/cli.js';
 import { eventually } from '../../support/eventually.js';
@@ -12,34 +14,43 @@ import { assertMentions, cellsOf, maskNumbers } from '../../support/messages.js'
 import { Supervisor } from './supervisor.js';
 
 const assertGolden = goldenFile(import.meta.url);
+const TIMEOUT = { timeout: 120_000 };
+const dir = mkdtempSync(join(tmpdir(), 'eraft-splitting-'));
+let supervisor: Supervisor;
+let client: Client;
 
-test('a shard that exceeds the size limit splits without failing concurrent writes', {
-  timeout: 120_000,
-}, async (t) => {
-  const dir = mkdtempSync(join(tmpdir(), 'eraft-splitting-'));
-  // Runs `eraft cluster`, which starts three local nodes, and collects their log output.
-  const supervisor = new Supervisor(dir);
-  t.after(async () => {
+const runCli = (...args: string[]) => eraft(args, { env: { ERAFT_ENDPOINTS: supervisor.endpoints } });
+const postSplitLimits = (query: string) =>
+  fetch(`http://${supervisor.endpoints.split(',')[0]}/v1/cluster/shards?op=limits&${query}`, { method: 'POST' });
+
+before(async () => {
+  supervisor = new Supervisor(dir);
+  await supervisor.ready();
+  client = await Client.connect(supervisor.endpoints.split(','), { timeoutMs: 60_000 });
+}, TIMEOUT);
+
+after(async () => {
+  try {
+    await client.close();
+  } finally {
     await supervisor.end('SIGTERM');
     rmSync(dir, { recursive: true, force: true });
-  });
-  await supervisor.ready();
-  const endpoints = supervisor.endpoints.split(',');
-  const runCli = (...args: string[]) => eraft(args, { env: { ERAFT_ENDPOINTS: supervisor.endpoints } });
-  const postSplitLimits = (query: string) =>
-    fetch(`http://${endpoints[0]}/v1/cluster/shards?op=limits&${query}`, { method: 'POST' });
-  await using client = await Client.connect(endpoints, { timeoutMs: 60_000 });
+  }
+});
 
-  assert.equal(
-    (await runCli('cluster', 'set', 'split-size', '8')).code,
-    2,
-    'a size that lacks its unit must be rejected',
-  );
+test('every interface rejects a split size of 8, which lacks its unit', TIMEOUT, async () => {
+  assert.equal((await runCli('cluster', 'set', 'split-size', '8')).code, EXIT.usage);
   assert.equal((await postSplitLimits('size=8')).status, 400);
   await assert.rejects(client.cluster.setSplitLimits({ size: 8 }), RangeError);
-  assert.equal((await runCli('cluster', 'set', 'cost-budget', '5GiB')).code, 2);
+});
+
+test('the CLI sets a cost budget, and rejects one that is too large', TIMEOUT, async () => {
+  assert.equal((await runCli('cluster', 'set', 'cost-budget', '5GiB')).code, EXIT.usage);
   await runCli('cluster', 'set', 'restricted-cost-budget', '128MiB');
   assert.deepEqual(await client.cluster.setCostBudgets({}), { unrestricted: 2 ** 30, restricted: 2 ** 27 });
+});
+
+test('a shard that exceeds the size limit splits without failing concurrent writes', TIMEOUT, async () => {
   // Turns off splitting by request rate. The size limit still has its default of 8 GiB.
   assert.deepEqual(await (await postSplitLimits('load=off')).json(), { size: 8 * 2 ** 30, load: null });
   const limits = (await runCli('cluster', 'set', 'split-size', '1MiB')).stdout;

@@ -1,6 +1,4 @@
-// Tests the output of `eraft status`, which merges the cluster statuses that several nodes report. An uninitialized
-// node has not yet voted or acknowledged an entry. The role `identityMismatch` means that a node's data directory is
-// not the one that the cluster recorded for its id, for example because it was wiped.
+// Tests the output of `eraft status`, which merges the cluster statuses that several nodes report.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';

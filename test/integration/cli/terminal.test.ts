@@ -30,12 +30,13 @@ test('control characters are escaped on a terminal, and unchanged in a pipe', ()
     await using store = await Store.open({ dir });
     const { address } = await store.serve({ listen: '127.0.0.1:0' });
     await store.put(HOSTILE, HOSTILE);
-    const onTerminal = async (...argv: string[]): Promise<string> => (await run(address, true, ...argv)).text;
+    const onTerminal = async (...argv: string[]): Promise<string> =>
+      (await run(address, /* isTTY */ true, ...argv)).text;
     assert.equal(await onTerminal('scan'), `${ESCAPED}\t${ESCAPED}\n`);
     assert.ok((await onTerminal('watch', '--initial')).includes(`\t${ESCAPED}\t${ESCAPED}\n`));
     for (const argv of [['get', HOSTILE], ['get', `${HOSTILE}missing`], ['scan', '--json'], [HOSTILE]])
       assert.doesNotMatch(await onTerminal(...argv), /[^\n\t -~]/, argv[0]);
     assert.equal(JSON.parse(await onTerminal('scan', '--json')).value, HOSTILE);
-    assert.equal((await run(address, true, 'backup', '-')).code, EXIT.usage);
-    assert.equal((await run(address, false, 'get', HOSTILE)).text, HOSTILE);
+    assert.equal((await run(address, /* isTTY */ true, 'backup', '-')).code, EXIT.usage);
+    assert.equal((await run(address, /* isTTY */ false, 'get', HOSTILE)).text, HOSTILE);
   }));

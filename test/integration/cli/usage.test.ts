@@ -1,5 +1,5 @@
-// Tests the CLI without a cluster: help, usage errors, exit codes and error output. The last line of an error gives its
-// outcome: 'not-applied' if the write is known to have had no effect, and otherwise 'unknown'.
+// Tests the CLI without a cluster: help, usage errors, exit codes and error output.
+// The last line of an error gives its outcome.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';

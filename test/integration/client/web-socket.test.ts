@@ -125,6 +125,7 @@ for (const [name, startServer] of Object.entries(SERVERS)) {
         if (i % 100 === 0) await new Promise((resolve) => setImmediate(resolve));
       }
       await waitUntil('all echoes', () => messages.length === 20_000 || closeReasons.length > 0);
+      assert.deepEqual(closeReasons, []);
       for (const [i, { bytes }] of messages.entries()) {
         assert.equal(bytes.readUInt32LE(), i);
         assert.equal(bytes[39], i & 0xff);
@@ -170,7 +171,7 @@ for (const [name, startServer] of Object.entries(SERVERS)) {
       assert.deepEqual([echo.closeCodes, closeReasons], [[1006], []]);
     });
 
-    test('the client connects to a host name with several addresses', async () => {
+    test('the client connects to a host name', async () => {
       const echo = await startServer();
       const { client, messages } = await dialOpen(`localhost:${echo.port}`);
       client.send(Buffer.from('hello'));

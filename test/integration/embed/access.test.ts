@@ -1,7 +1,5 @@
 // Tests that an access policy, the callback that authenticates and authorizes callers, is enforced for every protocol.
-// The policy returns the caller's identity, or undefined to reject it. An IPC client is a second store that is opened
-// on the same data directory with `shared: true`, and sends its calls to the first over a local socket. System keys
-// hold cluster metadata.
+// The policy returns the caller's identity, or undefined to reject it.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';

@@ -124,6 +124,7 @@ describe('reads of entries from memory', { timeout: TEST_TIMEOUT_MS }, () => {
     withStore(async (store) => {
       await store.put('large', new Uint8Array(LIMITS.valueBytesMax));
       assert.equal((await fromMemory(() => store.getEntry('large')))?.value.length, LIMITS.valueBytesMax);
+      // Each list exceeds one limit in ts/kv/reads/entry-lookup.ts: on the keys, their bytes, or the result's bytes.
       for (const keys of [Array(1_025).fill('a'), Array(20).fill('k'.repeat(4_000)), ['large', 'large']]) {
         await fromMemory(() => store.has('a'));
         const call = store.getMany(keys);
@@ -131,6 +132,7 @@ describe('reads of entries from memory', { timeout: TEST_TIMEOUT_MS }, () => {
         assert.equal((await call).length, keys.length);
       }
       await assert.rejects(store.has('é'.repeat(LIMITS.keyBytesMax)), { code: 'ERAFT_KEY_TOO_LARGE' });
+      // The loop ends when it has used up the turn's budget of 1,024 cached reads.
       for (let i = 0; await isFromMemory(store.transaction((tx) => tx.has('a'))); i++) assert.ok(i < 2_000);
     }));
 

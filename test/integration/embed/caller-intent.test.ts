@@ -1,4 +1,4 @@
-// Tables of the places where the API could silently do something other than the caller meant.
+// Tests cases in which the API could silently do something other than what the caller meant.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { Keyv } from 'keyv';
@@ -52,6 +52,7 @@ storeTest('every call that takes a range extends a partial tuple bound, but a cu
   const { cursor } = await kv.scan({ limit: 2 }).page();
   assert.deepEqual((await kv.scan({ cursor }).page()).entries[0]?.key, ['b', 1]);
   await assert.rejects(kv.deleteRange({ lte: [] }), TypeError);
+  // With the namespace and the tuple encoding, this bound has the maximum key size. Extending it must not fail.
   await kv.scan({ lte: ['x'.repeat(4_092)] }).page();
 });
 
@@ -81,7 +82,7 @@ storeTest('watches and scans report what they cannot decode, and continue', asyn
 });
 
 storeTest(
-  'an option of the wrong type is refused with that type, and an unknown option is refused',
+  'the error for an option of the wrong type names that type, and the error for an unknown option names it',
   async (open, dir) => {
     const store = await open();
     const snapshot = await store.snapshot();
@@ -153,7 +154,7 @@ storeTest('the stack of a failed call names the function that awaits it', async 
   for (const call of calls) await assert.rejects(handleRequest(call), { stack: /handleRequest/ }, String(call));
 });
 
-storeTest('no read changes stored data without an error', async (open) => {
+storeTest('a conversion either preserves a value exactly or fails', async (open) => {
   const store = await open();
   const json = store.as('utf8', 'json');
   const driver = eraftDriver({ store, prefix: '' });
@@ -207,6 +208,7 @@ storeTest('pino receives the fields of a log line, including the message of an e
     const store = await open({ logger, thread });
     await store.put('k', 'v');
     await store.close();
+    // Every line has `level` and `msg`. Any other property is one of eraft's fields.
     assert.ok(
       lines.splice(0).some((line) => Object.keys(line).length > 2),
       thread,

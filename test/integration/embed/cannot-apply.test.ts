@@ -28,7 +28,7 @@ async function commitUnknownEntry(dir: string): Promise<number> {
   const { storage } = driver;
   const groupState = storage.recoveredGroups()[0];
   assert.ok(groupState);
-  // A record is an encoded log entry. This one has no payload, and `sealRecord` writes its header and checksum.
+  // The record has no payload, and `sealRecord` writes its header and checksum.
   const record = new Uint8Array(recordBytes(0));
   const index = groupState.lastIndex + 1;
   storage.log.sealRecord(

@@ -1,7 +1,4 @@
-// Tests point-in-time reads of several shards on a real store.
-//
-// Such a read uses one read snapshot, a fixed view of the data, for each shard. An IPC client is a second store on a
-// shared data directory, which sends its calls to the store that owns the directory.
+// Tests point-in-time reads of several shards on a real store. Such a read uses one read snapshot for each shard.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftLevel } from '../../../ts/adapters/level.js';

@@ -4,7 +4,7 @@ import { cp, readdir, rename, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { setTimeout } from 'node:timers/promises';
-import { EraftError, Store } from '../../../ts/index.js';
+import { Store } from '../../../ts/index.js';
 import { TEST_TIMEOUT_MS, withTempDir } from '../../support/directories.js';
 import { eventually } from '../../support/eventually.js';
 import { goldenFile } from '../../support/golden.js';
@@ -45,14 +45,15 @@ async function checkRollback(dir: string, shards: number): Promise<void> {
   const rollbackDetected = cluster.waitForLog('data-loss-suspected');
   await cluster.open(2, 3);
   await rollbackDetected;
-  await assert.rejects(cluster.store(2).get('b', { timeoutMs: 2_000 }), (error) => EraftError.is(error));
+  const noLeader = { code: /^ERAFT_(UNAVAILABLE|READ_TIMEOUT)$/ };
+  await assert.rejects(cluster.store(2).get('b', { timeoutMs: 2_000 }), noLeader);
   const repaired = cluster.waitForLog('log-repaired');
   await cluster.open(1);
   // A view of the store with string keys and values.
   const text = cluster.store(2).as('utf8', 'utf8');
   assert.equal(await text.get('b', { timeoutMs: 30_000 }), 'confirmed');
   await repaired;
-  // Only the log of the metadata group is repaired. Node 3's replicas of data shards may have lost data too, so the
+  // Only the log of the meta group is repaired. Node 3's replicas of data shards may have lost data too, so the
   // cluster replaces them. Wait until no node reports a problem and every shard has three replicas again.
   while ((await cluster.store(3).status()).nodes.some(({ problem }) => problem !== undefined)) await setTimeout(5);
   while ((await cluster.store(1).cluster.shards()).shards.some(({ nodes }) => nodes.length < 3)) await setTimeout(5);
@@ -86,9 +87,13 @@ test('a store with one key uses less than 5 MiB of disk', () =>
     assert.ok(bytes < 5 * 2 ** 20, `${bytes} bytes`);
   }));
 
-test('an instance whose peers are missing, or whose directory is new, fails instead of running alone or waiting', () =>
+test('with `peers: undefined`, opening fails instead of starting a standalone store', () =>
   withTempDir(async (dir) => {
     await assert.rejects(Store.open({ dir, id: 1, peers: undefined } as never), { code: 'ERAFT_CONFIG' });
+  }));
+
+test('when a member restarts with an empty data directory, ready() fails instead of waiting', () =>
+  withTempDir(async (dir) => {
     const peers = { 1: `127.0.0.1:${await freePort()}`, 2: `127.0.0.1:${await freePort()}` };
     const open = (id: number, name: string) => Store.open({ dir: join(dir, name), id, peers, timeoutMs: 60_000 });
     await using first = await open(1, 'first');

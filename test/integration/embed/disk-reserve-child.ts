@@ -13,7 +13,9 @@ const VALUE_BYTES = 50_000;
 const [disk = '', scenario = ''] = process.argv.slice(2);
 const dir = join(disk, 'store');
 const { ERAFT_DISK_FAULTS } = process.env;
+/** Creating this file activates a fault of test/support/disk-faults.c. */
 const faultFlag = (name: string): string => `${ERAFT_DISK_FAULTS}.${name}`;
+// With the fault `hidden`, the disk reports plenty of free space, and fails writes with EDQUOT when it is full.
 if (scenario.endsWith('quota')) writeFileSync(faultFlag('hidden'), '');
 let store = await Store.open({ dir });
 
@@ -40,11 +42,12 @@ function freeBytes(): number {
 let count = 0;
 while ((await Promise.all(range(16).map(() => tryWrite(count++)))).every(Boolean));
 const deleteHalf = () => Promise.all(range(count / 2).map((n) => store.delete(keyOf(2 * n))));
+/** What each scenario does once the disk is full. Each one ends with enough space for more writes. */
 const REMEDIES: Record<string, () => Promise<unknown>> = {
   quota: deleteHalf,
   'raised quota': async () => execFileSync('mount', ['--options-source=disable', '-o', 'remount,size=400m', disk]),
   async 'refused writes'() {
-    // Their keys pass through the log, and add up to more than the reserve.
+    // The keys of refused writes still pass through the log, and add up to more than the reserve.
     for (let refused = 0; refused < 60_000; ) {
       const writes = range(1_000).map(() => store.put(randomBytes(500).toString('hex'), ''));
       refused += (await Promise.allSettled(writes)).filter(({ status }) => status === 'rejected').length;

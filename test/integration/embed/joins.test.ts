@@ -45,8 +45,7 @@ test('a single store grows to three voters, and a lost node can be replaced', { 
 test('a store without a peer listener rejects join requests', { timeout: TEST_TIMEOUT_MS }, () =>
   withTempDir(async (root) => {
     await using standalone = await Store.open({ dir: join(root, 'a') });
-    // A well-formed request with arbitrary values. The levels are the range of feature levels (cluster versions) that
-    // the joining node supports.
+    // A well-formed request with arbitrary values.
     const joinRequest = { directoryId: '1'.repeat(16), address: '127.0.0.1:1', version: '1', levelMin: 1, levelMax: 1 };
     await assert.rejects(standalone.cluster.join(joinRequest), { code: 'ERAFT_BAD_REQUEST', message: /--peer-listen/ });
   }),

@@ -16,10 +16,7 @@ const assertGolden = goldenFile(import.meta.url);
 /** Returns a matcher that checks an error's code, and compares its message with the golden file. */
 const goldenError = goldenErrors(assertGolden);
 
-/**
- * The version fields of a join request: the release, and the range of feature levels (versions of the replicated
- * behaviour) that it supports.
- */
+/** The version fields of a join request: the release, and the range of feature levels that it supports. */
 const VERSION_FIELDS = { version: '1', levelMin: 1, levelMax: 1 };
 /** An address that is reserved for documentation (RFC 5737), and so is never local. */
 const REMOTE_ADDRESS = '203.0.113.7:2470';

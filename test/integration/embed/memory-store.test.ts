@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { readdirSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { test } from 'node:test';
 import { Client } from '../../../ts/client.js';
 import { type MemoryStore, openMemoryStore } from '../../../ts/index.js';
@@ -22,9 +23,9 @@ function memoryTest(name: string, body: (store: MemoryStore) => Promise<void>): 
 
 test('stores in memory share no data, and leave no files', (t) =>
   withTempDir(async (dir) => {
-    const { env } = process;
-    t.after(() => Object.assign(process, { env }));
-    process.env = { ...env, TMPDIR: dir };
+    const TMPDIR = tmpdir();
+    t.after(() => Object.assign(process.env, { TMPDIR }));
+    process.env.TMPDIR = dir;
     await using first = await openMemoryStore();
     await using second = await openMemoryStore();
     await first.put('a', '1');

@@ -1,7 +1,4 @@
 // Tests each way in which the owner of a shared directory can exit while another process is using it.
-//
-// When a data directory is shared, one store (the owner) runs the node, and the others (IPC clients) send it their
-// calls over a local socket. One of them takes over when the owner exits.
 import assert from 'node:assert/strict';
 import { fork } from 'node:child_process';
 import cluster from 'node:cluster';

@@ -4,7 +4,7 @@ import { setTimeout } from 'node:timers/promises';
 import type { Logger } from '../../../ts/base/logger.js';
 import { Store } from '../../../ts/index.js';
 
-/** A cluster of three embedded stores that a test can open and close individually. */
+/** A cluster of embedded stores that a test can open and close individually. */
 export class StoreCluster {
   readonly #dir: string;
   readonly #peers: Record<number, string>;

@@ -227,10 +227,10 @@ describe('store lifecycle', { timeout: TEST_TIMEOUT_MS }, () => {
       const roles: string[] = [];
       store.on('state', (role) => roles.push(role));
       const leader = new Promise((resolve) => store.once('leader', (known) => resolve(known?.id)));
+      // The store may have become leader before the listeners were added, in which case no events follow.
+      const expectsLeaderEvent = store.leader === undefined;
       await store.ready();
-      // The store may have become leader before the listeners were added, in which case no events follow. Leader id 0
-      // means that there is no leader yet.
-      if (store.leader === undefined) assert.equal(await leader, 1);
+      if (expectsLeaderEvent) assert.equal(await leader, 1);
       await store.close();
       assert.ok(roles.length === 0 || roles.includes('leader'));
     }));

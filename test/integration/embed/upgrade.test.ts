@@ -1,7 +1,6 @@
 // Tests upgrading embedded stores to the next version of eraft, following docs/how-to/operate/upgrade.md.
 //
-// The feature level is the version of replicated behaviour that all nodes understand. After it has risen, an older
-// version can no longer open the data.
+// After the feature level has risen, an older version can no longer open the data.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { test } from 'node:test';

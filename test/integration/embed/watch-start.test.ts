@@ -9,7 +9,7 @@ const EARLIER_WRITES: Record<string, (store: Store) => Promise<unknown>> = {
 };
 
 for (const [name, write] of Object.entries(EARLIER_WRITES)) {
-  storeTest(`a watch sees the writes after its call although a ${name} has its first key`, async (open) => {
+  storeTest(`a watch that starts during a ${name} on its first key sees all later writes`, async (open) => {
     const store = await open();
     await store.cluster.split('m');
     await store.put('z', ''); // fetches the shard map

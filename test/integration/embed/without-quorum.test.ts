@@ -9,7 +9,7 @@ import { FAST_OPTIONS, freeAddress, threePeers } from '../../support/state-machi
 
 const STALE = { consistency: 'stale' } as const;
 
-test('a store that restarts alone serves its replica, unless that has never caught up', () =>
+test('without a quorum, a store serves stale reads only if it has caught up before, and is not safe to stop', () =>
   withTempDir(async (dir) => {
     const peers = await threePeers();
     const open = (id: number) => Store.open({ ...FAST_OPTIONS, id, peers, dir: join(dir, `${id}`), shared: true });
@@ -17,6 +17,7 @@ test('a store that restarts alone serves its replica, unless that has never caug
     await assert.rejects(first.mirror({ ...STALE, timeoutMs: 300 }), { code: 'ERAFT_UNAVAILABLE' });
     await using second = await open(2);
     await using third = await open(3);
+    // A watch from this cursor must later find the write in the local change log.
     let cursor = '';
     for await ({ cursor } of first.watch().batches()) break;
     const { revision } = await first.put('flag', 'on');
@@ -25,9 +26,9 @@ test('a store that restarts alone serves its replica, unless that has never caug
     for (const store of [first, second, third]) await store.close();
 
     await using owner = await open(1);
-    await using guest = await open(1);
+    await using ipcClient = await open(1);
     await owner.serve({ listen: await freeAddress() });
-    for (const store of [owner, guest]) {
+    for (const store of [owner, ipcClient]) {
       const kv = store.as('utf8', 'utf8');
       await using mirror = await kv.mirror(STALE);
       assert.deepEqual([mirror.get('flag'), mirror.isStale, await kv.count(STALE)], ['on', true, 1]);

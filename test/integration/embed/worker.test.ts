@@ -128,7 +128,7 @@ describe('a store in a worker', { timeout: 4 * TEST_TIMEOUT_MS }, () => {
         await owner.increment('n');
         const failed = new Promise<EraftError>((resolve) => owner.once('failed', resolve));
         worker.ref(); // An idle store would let this process exit before the event.
-        worker.postMessage(null);
+        worker.postMessage(null); // The worker's message handler throws on this malformed message.
         assert.ok((await failed).cause instanceof TypeError);
         assert.equal((await other.increment('n')).value, 2);
         assert.deepEqual([owner.ownsDirectory, other.ownsDirectory], [false, true]);
@@ -136,11 +136,15 @@ describe('a store in a worker', { timeout: 4 * TEST_TIMEOUT_MS }, () => {
       { shared: true },
     ));
 
-  test('errors keep their class, and uWebSockets.js is refused', () =>
+  test('errors of open() and serve() keep their class', () =>
     withWorkerStore(async (store, _worker, dir) => {
       await assert.rejects(Store.open({ dir, thread: 'worker' }), EraftError);
       await assert.rejects(Store.open({ dir, thread: 'main' as never }), TypeError);
       await assert.rejects(store.serve({} as never), TypeError);
+    }));
+
+  test('uWebSockets.js is refused', () =>
+    withWorkerStore(async (store) => {
       await assert.rejects(store.serve({ listen: '127.0.0.1:0', server: 'uws' }), { code: 'ERAFT_CONFIG' });
     }));
 

@@ -16,7 +16,10 @@ async function untilBlocked(redis: Redis, count: number): Promise<void> {
   while ((await blockedCount(redis)) !== count);
 }
 
-/** Sends a command on a new connection, and waits until it blocks. `reply` resolves with the code of an error. */
+/**
+ * Sends a command on a new connection, and waits until it blocks. `reply` resolves with the words of the reply, with
+ * null for a null reply, or with the code of an error.
+ */
 async function block({ redis, newClient }: Pick<RedisFixture, 'redis' | 'newClient'>, line: string, database = 0) {
   const [client, [name = '', ...args]] = [newClient(), line.split(' ')];
   await client.select(database);
@@ -113,7 +116,7 @@ redisTest('a client that waits for many keys is woken after a split', async (fix
 });
 
 redisTest(
-  'an XADD wakes its readers, although a large cross-shard write ends with a silent change',
+  'an XADD in a large cross-shard script wakes its readers, although the later XACK has no keyspace event',
   async (fixture) => {
     const { redis, store } = fixture;
     await store.cluster.split('m');

@@ -6,6 +6,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS, MiB } from '../../../ts/base/limits.js';
+import { DECLARED_KEYS_MAX } from '../../../ts/redis/client/request.js';
+import { SCRIPT_BYTES_MAX } from '../../../ts/redis/client/scripts.js';
 import { LruCache } from '../../../ts/redis/listener/lru-cache.js';
 import { PUBLIC_REDIS_COMMANDS } from '../../../ts/redis/proto/commands.js';
 import { eventually } from '../../support/eventually.js';
@@ -129,7 +131,8 @@ redisTest('a limit that Redis does not have aborts the whole transaction or scri
     await assert.rejects(redis.eval(script, 0, ...command), /^ReplyError: ERR /);
   }
   await assert.rejects(redis.eval(script, 0, 'select', 16), /^ReplyError: ERR /);
-  await assert.rejects(redis.multi().set('a', 1).eval(' '.repeat(524_289), 0).exec(), /^ReplyError: ERR /);
+  const largeScript = ' '.repeat(SCRIPT_BYTES_MAX + 1);
+  await assert.rejects(redis.multi().set('a', 1).eval(largeScript, 0).exec(), /^ReplyError: ERR /);
   for (const script of [
     `return pcall(cjson.decode, '${'['.repeat(200)}${']'.repeat(200)}')`,
     'local t = {} for i = 1, 200 do t = {t} end return pcall(cjson.encode, t)',
@@ -308,16 +311,18 @@ redisTest('MGET and EXISTS read several shards atomically', async ({ redis, newC
   await moved;
 });
 
-redisTest(
-  'a retried cross-shard script sees the same TIME, and a write with too many keys fails with CROSSSLOT',
-  async ({ redis, store }) => {
-    await store.cluster.split('m');
-    // The script is retried when it touches a key of another shard. If TIME changed, each retry would need new keys.
-    const scriptWithTimeInKeys =
-      "local t = table.concat(redis.call('time')) redis.call('set', 'a' .. t, 1) redis.call('set', 'z' .. t, 1)";
-    await redis.eval(scriptWithTimeInKeys, 0);
-    assert.equal(await redis.dbsize(), 2);
-    const pairs = Array.from({ length: 16_100 }, (_, i) => [`${'az'[i % 2]}${i}`, '']);
-    await assert.rejects(redis.mset(pairs.flat()), goldenReply('too many keys in several shards', 'CROSSSLOT'));
-  },
-);
+redisTest('a retried cross-shard script sees the same TIME', async ({ redis, store }) => {
+  await store.cluster.split('m');
+  // The script is retried when it touches a key of another shard. If TIME changed, each retry would need new keys.
+  const scriptWithTimeInKeys =
+    "local t = table.concat(redis.call('time')) redis.call('set', 'a' .. t, 1) redis.call('set', 'z' .. t, 1)";
+  await redis.eval(scriptWithTimeInKeys, 0);
+  assert.equal(await redis.dbsize(), 2);
+});
+
+redisTest('a write with too many keys in several shards fails with CROSSSLOT', async ({ redis, store }) => {
+  await store.cluster.split('m');
+  await redis.mset('a', 1, 'z', 1); // The listener's client learns of the split from this write.
+  const pairs = Array.from({ length: DECLARED_KEYS_MAX + 100 }, (_, i) => [`${'az'[i % 2]}${i}`, '']);
+  await assert.rejects(redis.mset(pairs.flat()), goldenReply('too many keys in several shards', 'CROSSSLOT'));
+});

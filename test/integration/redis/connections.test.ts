@@ -154,7 +154,7 @@ redisTest(
 );
 
 redisTest('a pipeline that spans many turns gets all replies, in order', async ({ port }) => {
-  // A turn is one iteration of the event loop. Each INCR is followed by an empty line and an unknown command, `x`.
+  // Each INCR is followed by an empty line and an unknown command, `x`.
   const expectedReplies = Array.from({ length: 10_000 }, (_, i) => `:${i + 1}`);
   assert.deepEqual(
     (await sendInlineCommands(port, ...expectedReplies.map(() => 'incr n\n\nx'))).match(/:\d+/g),

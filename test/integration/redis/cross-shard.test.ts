@@ -19,6 +19,7 @@ async function fillBothShards(store: Store, redis: Redis, command: string, thous
       await redis.call(command, key, ...times(1_000, (i) => args(n * 1_000 + i)).flat());
 }
 
+/** Runs `commands` as one request that declares `keys`. Returns how often it was executed, including for discovery. */
 async function countExecutions(store: Store, keys: string[], ...commands: string[][]): Promise<number> {
   let executions = 0;
   const request = { commands: commands.map(words), keys: words(keys), resp3: false, onWork: () => executions++ };
@@ -43,7 +44,7 @@ redisTest(
   },
 );
 
-redisTest('no command overtakes a transaction that lacks pages', async ({ store, redis }) => {
+redisTest('no command overtakes a transaction that must first discover pages', async ({ store, redis }) => {
   await fillBothShards(store, redis, 'hset', 2);
   const update = (i: number) => [
     redis.multi().hdel('a', `${i}`).hdel('z', `${i}`).exec(),
@@ -57,7 +58,7 @@ redisTest('no command overtakes a transaction that lacks pages', async ({ store,
   assert.ok((await countExecutions(store, ['a', 'z'], ...reads)) <= 8);
 });
 
-redisTest('read sets and write sets hold collections of several payloads', async ({ store, redis }) => {
+redisTest('a transaction moves lists of more than 2 MiB between shards', async ({ store, redis }) => {
   await fillBothShards(store, redis, 'rpush', 6);
   await redis.rpush('a', 'y'.repeat(1024 * 1024));
   await redis.multi().rename('a', 'y').rename('z', 'b').rpoplpush('y', 'b').exec();

@@ -13,8 +13,10 @@ import { FrameClient } from '../../support/simulated/simulation.js';
 
 const KEY = Buffer.from('n');
 const INCR = [Buffer.from('incr'), KEY];
+/** Long enough to be sent as a digest. The shard has not stored the script, so it postpones the request. */
 const MISSING_SCRIPT = [EVAL.eval, Buffer.alloc(600, ' '), Buffer.from('0')];
 const ATTEMPT = { discovery: undefined, timeMs: 0, includesSources: false, omitsKeys: false };
+/** Runs 2 to 301. A shard lists at most 256 halted runs of a session, and beyond that halts all of its runs. */
 const MANY_RUNS = Array.from({ length: 300 }, (_, i) => i + 2);
 
 function openSession({ sim }: ShardedHarness) {
@@ -23,12 +25,16 @@ function openSession({ sim }: ShardedHarness) {
   const registered = client.call(1, register);
   assert.ok(registered.kind === 'written');
   let sequence = 0;
-  /** Sends a batch with one request for each run, and returns the counter's value. */
-  return (args: Buffer[], runs: number[], { isFollower = true, acknowledged = 0 } = {}): number => {
+  /**
+   * Sends a batch with one request for each run, and returns the value of `KEY`. Batches are numbered from 1, and
+   * `acknowledged` is the last one whose response the client claims to have received.
+   */
+  return (args: Buffer[], runs: number[], { hasPredecessor = true, acknowledged = 0 } = {}): number => {
     const [commands, request] = [new CommandBuffer(), { commands: [args], keys: [KEY], resp3: false }];
     for (const run of runs) {
       const id = Buffer.from(String(run).padStart(8));
-      for (const command of encodeRequest(request, ATTEMPT, new ScriptDigests(), id, isFollower)) commands.add(command);
+      const encoded = encodeRequest(request, ATTEMPT, new ScriptDigests(), id, hasPredecessor);
+      for (const command of encoded) commands.add(command);
     }
     const frame = writeFrame(commands);
     stampSession(frame, { id: registered.revision, secret: SESSION_SECRET }, ++sequence, acknowledged);
@@ -54,7 +60,9 @@ test('any number of runs stay halted until their last postponed request is ackno
   send(MISSING_SCRIPT, MANY_RUNS);
   assert.equal(send(INCR, MANY_RUNS), 0);
   assert.equal(send(INCR, MANY_RUNS, { acknowledged: 1 }), 0);
-  assert.equal(send(INCR, [1], { acknowledged: 1, isFollower: false }), 1);
+  // All runs are halted, but the first request of a new run is still executed.
+  assert.equal(send(INCR, [1], { acknowledged: 1, hasPredecessor: false }), 1);
+  // Batch 3 was the last to postpone a request.
   assert.equal(send(INCR, [1], { acknowledged: 3 }), 2);
 });
 

@@ -158,6 +158,7 @@ test("the budgets of a user's pending reads hardly grow with the number of its c
   const replies = await harness.runUntilDone(Promise.all(clients.map((client) => client.send([script]))));
   assert.deepEqual(replies.flat(), Array(100).fill(1));
   const budgets = reads.calls.map((call) => call.arguments[1].costMax);
+  // 4 MiB is `UNQUEUED_COST_MAX` in read-run.ts. A user with many pending reads gets a much lower budget.
   assert.ok(budgets.filter((budget) => budget === 4 * MiB).length < 50, `${budgets}`);
 });
 
@@ -166,6 +167,7 @@ test('a node answers only the well-formed NUMSUB queries of other nodes', async 
   const run = async ({ commands }: { commands: Buffer[][] }) => void published.push(String(commands[0]?.[2]));
   const numsub = new ClusterNumsub({ service: { nodeId: 1 }, store: { run } } as never, {} as never, async () => [7]);
   const id = '0'.repeat(32);
+  // A query has an id, its sender and a channel in hex. The first is from this node, and the second's id is too long.
   for (const query of [`${id} 1 61`, `${id}0 2 61`, `${id} 2 61`]) await numsub.onMessage(`query ${query}`);
   assert.deepEqual(published, [`response ${id} 1 7`]);
 });
@@ -196,6 +198,7 @@ redisTest(
   'a script that lists keys is not refused because others have used up the scans of its entry',
   async ({ port, store }) => {
     const listKeys = (times: number) => `eval "for i = 1, ${times} do redis.call('KEYS', 'a*') end return 1" 0`;
+    // One script may list keys at most 64 times, and that is also the limit on the scans of a whole log entry.
     assert.match(await sendInlineCommands(port, ...[64, 64, 1, 65].map(listKeys)), /^:1 :1 :1 -ERR /);
     await store.cluster.split('m');
     const acrossShards = ['multi', 'set a 1', 'set z 1', 'keys z*', 'exec'];

@@ -167,7 +167,8 @@ for (const hasSession of [true, false])
     await using harness = await ShardedHarness.open({ seed: 1, nodes: 3, splits: '' });
     await harness.runUntilDone(harness.client.redis('RPUSH', 'jobs', 'a', 'b', 'c'));
     const [leaving, staying] = [harness.connectRedis(1), harness.connectRedis(1)];
-    if (hasSession) leaving.socket.send('llen jobs\r\n');
+    // A write registers a session. Without one, the listener cannot send the pop to the node.
+    if (hasSession) leaving.socket.send('rpush other a\r\n');
     await harness.runFor(100);
     await harness.crash(2, 3);
     await harness.runFor(5_000);
@@ -181,6 +182,7 @@ for (const hasSession of [true, false])
     assert.equal(staying.received.join(''), '*2\r\n$4\r\njobs\r\n$1\r\na\r\n');
   });
 
+// To recall a pop, the listener sends a cancel frame, which asks the node to reject the pop if it is still queued.
 for (const splits of ['', 'm'])
   test(`without a leader, a pop is recalled when its client leaves, and not sent again after a late rejection: ${splits.length + 1} shards`, async (t) => {
     await using harness = await ShardedHarness.open({ seed: 1, nodes: 3, splits });

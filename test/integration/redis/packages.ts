@@ -51,7 +51,7 @@ export type Workload = (name: string) => Promise<() => Promise<void>>;
 // These packages have no type declarations.
 const [Redlock, Ratelimiter] = ['redlock', 'ratelimiter'].map(createRequire(import.meta.url));
 const HOUR_MS = 3_600_000;
-/** The master name that Sentinel clients ask for. */
+/** The master name that Sentinel clients ask for. A node answers for any name, not only the configured one. */
 const name = 'mymaster';
 const ignore = (): void => undefined;
 

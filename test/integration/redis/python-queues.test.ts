@@ -15,11 +15,13 @@ async function runJobs(library: string, port: number): Promise<unknown> {
 }
 
 redisTest('Celery runs a chord, with its broker and its results in databases 1 and 2', async ({ port, redis }) => {
+  // The sum of the squares of 0 to 9.
   assert.equal(await runJobs('celery', port), 285);
   assert.equal(await redis.dbsize(), 0);
 });
 
 redisTest('RQ runs dependent jobs and records a failure, with its keys in two shards', async ({ port, store }) => {
   await store.cluster.split('rq:q');
+  // The results of a job and of one that depends on it, and whether a third job is registered as failed.
   assert.deepEqual(await runJobs('rq', port), [42, 3, true]);
 });

@@ -30,6 +30,7 @@ redisTest('a shard receives a source once, and again after an eviction or a spli
   const [second = 0, ...retries] = await workOfExecutions(store, source);
   assert.deepEqual(retries, []);
   assert.ok(second < first / 10);
+  // A shard keeps 8 MiB of sources, so these evict the first one.
   for (let i = 0; i < 16; i++) await store.redis('EVAL', source + i, 0);
   assert.equal((await workOfExecutions(store, source)).length, 2);
   await store.cluster.split('m');

@@ -70,6 +70,7 @@ test('only scripts that share a log entry count as one batch', async () => {
     assert.equal(fixture.pauses.size, 2_000 - fixture.submitted.length);
     return fixture.submitted.length;
   };
+  // At first, one batch may be in flight. It holds up to 256 scripts and 1 MiB, or one cross-shard script.
   assert.deepEqual(
     await Promise.all([{}, { kind: 'crossShard' as const }, { bytes: 500_000 }].map(submittedOf)),
     [256, 1, 2],
@@ -112,6 +113,8 @@ test('a batch whose outcome is unknown is charged one script budget', async () =
     await nextTurn();
     return Math.round(fixture.share.workDelayMs);
   };
+  // At `WORK_PER_MS`, one budget takes 250 ms, and the first 200 ms of work cause no delay. The outcome of
+  // ERAFT_UNAVAILABLE is known, so it is not charged.
   assert.deepEqual([await delayAfter('ERAFT_TIMEOUT'), await delayAfter('ERAFT_UNAVAILABLE')], [50, 0]);
   assert.equal(await delayAfter('ERAFT_TIMEOUT', 4 * SCRIPT_WORK_MAX), 800);
 });

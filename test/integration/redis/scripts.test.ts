@@ -72,7 +72,8 @@ const PLATFORM_CASES: readonly (readonly [expression: string, result: unknown])[
 redisTest('the result of a script does not depend on the platform', async ({ redis }) => {
   for (const [expression, result] of PLATFORM_CASES)
     assert.deepEqual(await redis.eval(`return {${expression}}`, 0), result, expression);
-  // `math.pow` is portable Rust code. The C library's `pow` differs from it in the last bit for some of these numbers.
+  // The operator `^` must use the same portable Rust code as `math.pow`. The C library's `pow` differs from that code
+  // in the last bit for some of these numbers.
   const powers = 'for i = 1, 5000 do local x = 1 + i / 1e6 if x ^ 360 ~= math.pow(x, 360) then return i end end';
   assert.equal(await redis.eval(powers, 0), null);
 });
@@ -154,7 +155,7 @@ redisTest('FLUSHDB deletes more than 100,000 keys on its own, and names that lim
 
 redisTest('the size of a source is limited, but does not count for each call', async ({ redis }) => {
   const tooLarge = 'return 1 --'.padEnd(513 * 1024, 'x');
-  await assert.rejects(redis.script('LOAD', tooLarge));
+  await assert.rejects(redis.script('LOAD', tooLarge), /maximum allowed size/);
   assert.deepEqual(await redis.script('EXISTS', createHash('sha1').update(tooLarge).digest('hex')), [0]);
   const sha1 = String(await redis.script('LOAD', 'return redis.call("incr", "n") --'.padEnd(64 * 1024, 'x')));
   const transaction = redis.multi();

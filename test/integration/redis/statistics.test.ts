@@ -10,7 +10,9 @@ redisTest('INFO counts the keys and TTLs of each database, in all shards', async
 });
 
 redisTest('INFO does not wait for the count of a large store', async ({ redis, store }) => {
+  // INFO waits only for the count of the first 10,000 keys.
   await store.putAll(Array.from({ length: 10_500 }, (_, i) => ({ key: `k${i}`, value: '' })));
+  // The ready check of ioredis is an INFO, which would start the count early.
   redis.options.enableReadyCheck = false;
   assert.doesNotMatch(await redis.info('keyspace'), /keys=10500,/);
   await eventually(async () => assert.match(await redis.info('keyspace'), /keys=10500,/));

@@ -54,6 +54,7 @@ redisTest('a full table of absent keys evicts the least recently watched one', a
   const [recent, flood] = [newClient(), newClient()];
   await recent.watch('recent');
   await redis.watch('old');
+  // Together, these exceed the table's limit of 32,768 keys per shard.
   for (const prefix of 'abcd') await flood.watch('recent', ...manyKeys(prefix, 8_200)).then(() => flood.unwatch());
   assert.deepEqual([await commits(redis), await commits(recent)], [false, true]);
 });

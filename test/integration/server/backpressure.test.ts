@@ -1,4 +1,5 @@
-// Tests, in virtual time, which clients may keep a chunk of a streamed HTTP response while the pool is full.
+// Tests, in virtual time, which clients may keep a chunk of a streamed HTTP response while the pool is full. A client
+// must read a quarter of the chunk in each period of `MINIMUM_RATE`: here, about 505 KiB in 2 seconds.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { sleep } from '../../../ts/base/clock.js';

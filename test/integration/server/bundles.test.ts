@@ -35,17 +35,19 @@ test('a pause takes effect in the middle of a bundle, whose other frames follow 
 });
 
 test('each queued frame of a bundle counts against the limit of a paused connection', () => {
+  // Two frames are queued. Each counts with `ITEM_OVERHEAD_BYTES`, so only one fits into 500 bytes.
   assert.equal(pausingInbox(500).inbox.receive(BUNDLE, /* isBinary */ true), false);
 });
 
 test('a full pool takes a limited number of headers from a paused connection, and then counts its eviction', () => {
   const { inbox, memory } = pausingInbox(MiB);
   memory.adjust(MiB);
+  // Frames that do not fit are truncated to their headers, which may exceed the pool's capacity by a quarter.
   while (inbox.receive(BUNDLE, /* isBinary */ true)) assert.ok(memory.used + memory.usedByTruncated < 1.26 * MiB);
   assert.deepEqual([memory.used, memory.evictions], [MiB, 1]);
 });
 
-test('the headers of refused frames take no room from other requests', () => {
+test('the headers of truncated frames take no room from other requests', () => {
   const { inbox, memory } = pausingInbox(8 * MiB);
   inbox.pause();
   assert.ok(inbox.receive(writeFrame(1, MiB), /* isBinary */ true));

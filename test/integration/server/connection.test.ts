@@ -205,7 +205,6 @@ for (const backend of HTTP_BACKENDS) {
         for (const frame of [...node.pending].reverse()) frame.respond();
         for (let n = 50; n >= 1; n -= 1) assert.equal(await nextResponseId(client), n);
         await waitForMetric(server, 'eraft_client_frames_in_flight', 0);
-        await waitForMetric(server, 'eraft_client_frames_in_flight', 0);
         client.ws.terminate();
       });
     });
@@ -377,13 +376,12 @@ for (const backend of HTTP_BACKENDS) {
       });
     });
 
-    test('an abruptly closed connection releases its in-flight frames and bytes', async () => {
+    test('an abruptly closed connection releases its in-flight frames', async () => {
       await withServer({}, async (server, node) => {
         const client = await connectWithHandshake(server);
         client.send(writeFrame(1));
         await node.waitForPending(1);
         client.ws.terminate();
-        await waitForMetric(server, 'eraft_client_frames_in_flight', 0);
         await waitForMetric(server, 'eraft_client_frames_in_flight', 0);
         await waitForMetric(server, 'eraft_connections', 0);
         node.pending[0]?.respond();

@@ -154,7 +154,7 @@ export class FakeNode implements ServedNode, ServedService {
 
   metrics(): MetricsSnapshot {
     // Stands in for the remaining metrics in the type only. It adds no fields at run time.
-    const omittedMetrics = new Proxy({}, { get: () => 3 }) as MetricsSnapshot;
+    const omittedMetrics = {} as MetricsSnapshot;
     return {
       ...omittedMetrics,
       role: 'leader',
@@ -173,7 +173,7 @@ export class FakeNode implements ServedNode, ServedService {
     const hello = decodeHello(frameBody(frame));
     const error =
       hello.versionMin > 2 || hello.versionMax < 2
-        ? new EraftError('ERAFT_VERSION', 'only version 1')
+        ? new EraftError('ERAFT_VERSION', 'only version 2')
         : hello.cluster !== undefined && hello.cluster !== CLUSTER_ID
           ? new EraftError('ERAFT_WRONG_CLUSTER', 'another cluster')
           : undefined;

@@ -1,4 +1,4 @@
-// Runs one table of clients without a token against every listener of a node, on both web servers, with and without
+// Runs one table of clients without a token against every listener of a node, on both HTTP backends, with and without
 // TLS. The node shares this process, so its work is counted per event-loop turn instead of being timed. With
 // listener threads, only the effects are visible: users are served, and hostile connections are closed.
 import assert from 'node:assert/strict';
@@ -128,7 +128,9 @@ async function sendKeyUpdates(socket: Socket): Promise<void> {
     if (label === 'CLIENT_TRAFFIC_SECRET_0') secret = Buffer.from(hex, 'hex');
   });
   await once(tls, 'session'); // the node has received the end of the handshake
+  // The record's type (application data), its legacy version, and its length: 6 bytes and a tag of 16.
   const header = Buffer.of(23, 3, 3, 0, 22);
+  // The message's type (KeyUpdate), its length, "update not requested", and the inner record type (handshake).
   const keyUpdate = Buffer.of(24, 0, 0, 1, 0, 22);
   const records: Buffer[] = [];
   for (let i = 0; i <= KEY_UPDATES_MAX; i++) {
@@ -262,6 +264,7 @@ const HOSTILE_CLIENTS: readonly HostileClient[] = [
   {
     name: 'stalls its TLS handshake',
     listener: 'http',
+    // The header of a handshake record, without the 512 bytes that it announces.
     attack: (socket) => socket.write(Uint8Array.of(22, 3, 1, 2, 0)),
     skipsTls: true,
     appliesTo: withTls,
@@ -324,7 +327,7 @@ const HOSTILE_CLIENTS: readonly HostileClient[] = [
   ]),
 ];
 
-/** The Redis and peer ports do not involve the web server, so one of the two is enough for them. */
+/** The Redis and peer ports do not involve the HTTP backend, so one of the two is enough for them. */
 function clientsFor(setup: Setup): HostileClient[] {
   return HOSTILE_CLIENTS.filter(
     ({ listener, appliesTo }) => (listener === 'http' || setup.server === 'ws') && (appliesTo?.(setup) ?? true),
@@ -474,7 +477,8 @@ async function runHostileClient(client: HostileClient, dial: Dial, signal: Abort
   if (LISTENER_THREADS > 0) assert.equal(monitor.requestsPerTurnMax, 0, 'the Raft thread has handled requests');
   // One turn of the monitor can overlap two turns of the node, and it sees a response end a little late.
   const clients = connections + 2;
-  // `ws` has two budgets. uWebSockets.js has one, and delivers one more request of each connection.
+  // For clients without a token, `ws` has two budgets of `STEPS_PER_TURN`: one for new connections, and one for the
+  // others. uWebSockets.js has one such budget, and delivers one more request of each connection.
   const requestsMax = STEPS_PER_TURN + Math.min(connections, STEPS_PER_TURN) + 2;
   assert.ok(monitor.requestsPerTurnMax <= 2 * requestsMax, `${monitor.requestsPerTurnMax} requests`);
   assert.ok(monitor.bytesPerTurnMax <= 256 * KiB, `${monitor.bytesPerTurnMax} bytes`);
@@ -482,7 +486,10 @@ async function runHostileClient(client: HostileClient, dial: Dial, signal: Abort
   assert.ok(unfinished <= 2 * clients * PIPELINED_REQUESTS_MAX, `${unfinished} unfinished responses`);
 }
 
-/** The node closes each connection that it has accepted in vain. Those that it never accepts are reset instead. */
+/**
+ * Fills the HTTP port, and then opens many more connections at once. The node closes those that it accepts, and the
+ * others are reset, so the client can count the accepted ones.
+ */
 async function runConnectionBurst(dial: Dial, t: TestContext): Promise<void> {
   const held: Socket[] = [];
   // Each one authenticates at once, because a listener thread keeps only its share of unauthenticated sockets.
@@ -572,6 +579,7 @@ async function runPipelinesInSequence(dial: Dial): Promise<void> {
 async function runHalfClose(dial: Dial): Promise<void> {
   for (const input of [HEALTH, WHOAMI]) {
     const socket = await dial('http');
+    // The pattern never matches, so this reads until the connection closes.
     const responses = exchange(socket, input.repeat(200), /(?!)/);
     socket.end();
     assert.equal(countSuccesses(await responses), 200);

@@ -107,6 +107,7 @@ for (const backend of HTTP_BACKENDS) {
         socket.write(
           `GET /v1/kv/a?consistency=stale&minRevision=${2 ** 50}&timeout=60000 HTTP/1.1\r\nHost: localhost\r\n\r\n`,
         );
+        // The request for the metrics counts too.
         await waitForRequests(2);
         socket.destroy();
         await waitForRequests(1);

@@ -27,6 +27,7 @@ storeTest('a lock outlives the server that granted it, and excludes kv.lock', as
   await a.serve({ listen: `127.0.0.1:${portA}` });
   const serverB = await b.serve({ listen: `127.0.0.1:${portB}` });
   const { id, token, validMs } = await post(portB, 'acquire?key=l&ttlMs=600000&timeout=60000', 'me');
+  // A lock is valid for 80% of its TTL after it was granted. `validMs` includes the wait, and is rounded down.
   assert.ok(validMs >= 479_999 && validMs < 600_000);
   await serverB.close();
   assert.deepEqual(await holder(portA), { value: 'me', token });
@@ -55,6 +56,7 @@ test('a lock that its client does not renew expires, and a waiter that times out
     await eventually(async () => assert.ok((await post(port, 'acquire?key=l&wait=false')).token > second.token));
   }));
 
+// `connectionsMax` also limits the requests that wait for locks, so these tests allow one waiter.
 for (const backend of HTTP_BACKENDS) {
   test(`a waiter that disconnects leaves the queue: ${backend}`, () =>
     withServedNode(
@@ -86,7 +88,7 @@ for (const backend of HTTP_BACKENDS) {
           [() => post(server.port, `release?key=l&id=${id}`), undefined],
           [() => server.close(), 'ERAFT_UNAVAILABLE'],
         ] as const) {
-          // Two listener threads could both admit requests that arrive together.
+          // `holder` delays the second request, because two listener threads could admit both if they arrived together.
           const waiters = [acquire(), holder(server.port).then(acquire)];
           assert.equal((await Promise.race(waiters)).code, 'ERAFT_OVERLOADED');
           await end();

@@ -1,4 +1,5 @@
 // Tests multi-get, range deletion, pages, TTLs and transaction results over HTTP, on a real node with two shards.
+// The last tests cover the setting for read leases, quotas and backups.
 import assert from 'node:assert/strict';
 import {
   type AuthNode,
@@ -89,12 +90,13 @@ authNodeTest('every read shows the TTL, which a write can keep or remove', async
   await send('POST /v1/transact {"ops":[{"put":"t","value":"3","keepTtl":true},{"delete":"a/1"}]}');
   const headers = { ...bearerHeader(ROOT_TOKEN), 'idempotency-key': 'the-only-write' };
   assert.equal((await http(node.port, '/v1/kv/t?keepTtl', { method: 'PUT', headers })).status, 200);
+  // With `keepTtl`, `ttlMs` applies only to a key that has no TTL yet.
   await send('PUT /v1/kv/t?keepTtl&ttlMs=1');
   for (const op of ['"increment":"t"', '"delete":"t"'])
     await send(`POST /v1/transact {"ops":[{${op},"keepTtl":true}]}`, 400);
-  await assertTtl(true);
+  await assertTtl(/* expires */ true);
   await send('POST /v1/kv/t?op=touch&ttlMs=never');
-  await assertTtl(false);
+  await assertTtl(/* expires */ false);
 });
 
 for (const isIdempotent of [false, true]) {

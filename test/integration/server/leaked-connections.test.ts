@@ -35,7 +35,7 @@ for (const backend of HTTP_BACKENDS)
         for (let i = 0; i < 5 * LIMITS.socketsMax; i++) {
           const [silent, probe] = [await connectRaw(server.port), await connectRaw(server.port)];
           assert.equal(await statusOf(probe, '/health'), 200);
-          // The library reuses the memory of a closed socket.
+          // Some probes close, so that uWebSockets.js reuses their memory addresses, which serve as socket ids.
           leaked.push(silent.resume(), i % 3 === 0 ? probe.destroy() : probe);
         }
         await client.put('key', 'value');

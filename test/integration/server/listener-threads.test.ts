@@ -216,7 +216,7 @@ threadsTest(
 );
 
 threadsTest(
-  'once a revocation has returned, no thread accepts the token, and a quota covers all threads',
+  'once a revocation has returned, no thread accepts the token',
   async ({ server, redisClients, clients }) => {
     const [{ users }] = await clients(ROOT_TOKEN);
     await users.add('app', { read: [''], write: [''] });
@@ -232,10 +232,18 @@ threadsTest(
       async () => (await http(server.port, '/v1/kv/k', { headers: bearerHeader(token) })).status,
     );
     assert.deepEqual(new Set(statuses), new Set([401]));
+  },
+  { auth: true, rootToken: ROOT_TOKEN },
+);
 
-    await users.add('limited', { read: [''], limits: { connections: CONNECTIONS } });
-    const headers = bearerHeader((await users.issue('limited')).token);
-    await redisClients(headers.authorization?.slice('Bearer '.length));
+threadsTest(
+  "a user's connection quota covers all threads",
+  async ({ server, redisClients }) => {
+    await using admin = await Client.connect(server.address, { token: ROOT_TOKEN });
+    await admin.users.add('limited', { read: [''], limits: { connections: CONNECTIONS } });
+    const { token } = await admin.users.issue('limited');
+    const headers = bearerHeader(token);
+    await redisClients(token);
     assert.deepEqual(
       new Set(await repeat(async () => (await http(server.port, '/v1/kv/k', { headers })).status)),
       new Set([429]),
@@ -257,7 +265,8 @@ threadsTest(
 );
 
 threadsTest('a read whose fields overlap is rejected', async ({ server }) => {
-  // A table at 4, whose only field `redis` starts at 16. So does its vtable, which the log time overwrites.
+  // A FlatBuffers table at offset 4. The bytes of its only field, `redis`, start at offset 16, and so does its vtable.
+  // Writing the log time into that field would therefore overwrite the vtable.
   const body = Buffer.alloc(80);
   for (const [i, word] of [4, -12, 4, 40, 20 | (8 << 16), 0, 0, 0, 4 << 16].entries()) body.writeInt32LE(word, 4 * i);
   assert.equal((await http(server.port, '/v1/kv/a')).status, 404);

@@ -1,6 +1,5 @@
 // Tests the public API of `ReplicatedStateMachine` with real directories and sockets.
 //
-// The journal is the stored sequence of committed commands, which is replayed on top of the latest snapshot.
 // `fixture.open(name)` opens a node in the directory `name`, by default with a `ListStateMachine`: it appends each
 // command to a list, `propose` returns the command's position in the list, and `query` returns the list.
 import assert from 'node:assert/strict';
@@ -123,7 +122,7 @@ test('a store and a replicated state machine cannot join each other or open the 
   const openStore = (name: string, extraOptions = {}) =>
     Store.open({ dir: fixture.dir(name), ...FAST_OPTIONS, ...extraOptions });
   await using store = await openStore('store', { peerListen: storeAddress });
-  const stateMachineNode = await fixture.open('engine', { peerListen: stateMachineAddress });
+  const stateMachineNode = await fixture.open('state-machine', { peerListen: stateMachineAddress });
   await Promise.all([
     assert.rejects(
       fixture.open('x', { peerListen: listen, join: storeAddress }),
@@ -141,7 +140,7 @@ test('a store and a replicated state machine cannot join each other or open the 
       goldenError('state machine opens the directory of a store', 'ERAFT_DATA_MISMATCH'),
     );
     await assert.rejects(
-      openStore('engine', extraOptions),
+      openStore('state-machine', extraOptions),
       goldenError('store opens the directory of a state machine', 'ERAFT_DATA_MISMATCH'),
     );
   }

@@ -1,6 +1,4 @@
 // An in-memory storage engine in stepped mode must be deterministic, because the simulator depends on it.
-//
-// In stepped mode the storage engine has no threads, and works only when `step()` is called.
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { test } from 'node:test';

@@ -61,7 +61,8 @@ test('a bit flip in acknowledged entries fails the open and leaves the file unch
   assert.deepEqual(readFileSync(segment), damaged, 'a failed open must not modify the segment');
   writeFileSync(segment, before);
   const driver = await StorageDriver.open({ dir });
-  // The undamaged file opens again. The read may find nothing in memory, but must not return a wrong value.
+  // The undamaged file opens again. The cached read may miss, but must not return a wrong value.
+  assert.equal(driver.lastIndex, 20);
   assert.equal(driver.getCached('key-7') ?? 'value-7', 'value-7');
   await driver.close();
 });
@@ -305,11 +306,11 @@ test('a corrupt WAL opens with the repair option, and is reported as damaged unt
     if (!repair) driver.storage.setRepaired(GROUP);
     await driver.close();
   }
-  const quarantinedFile = readdirSync(logDir).find(
+  const keptFile = readdirSync(logDir).find(
     (fileName) => fileName.startsWith(name.slice(0, 16)) && fileName.endsWith('.damaged'),
   );
   assert.deepEqual(
-    readFileSync(join(logDir, quarantinedFile ?? '')),
+    readFileSync(join(logDir, keptFile ?? '')),
     damaged,
     'the corrupt segment must be kept for inspection',
   );

@@ -1,5 +1,4 @@
-// Tests the lifecycle of a Raft group in the storage engine: split, key range lookup, wrong-shard errors and removal. A
-// split gives the upper keys of the parent group to a new child group. A tombstone durably records a removed replica.
+// Tests the lifecycle of a Raft group in the storage engine: split, key range lookup, wrong-shard errors and removal.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { errorCodeFromWire } from '../../../ts/base/errors.js';
@@ -17,14 +16,11 @@ const NODE_ID = 7 * 2 ** 32 + 1;
 
 const bytes = (text: string): Uint8Array => new Uint8Array(Buffer.from(text));
 
-/**
- * Appends a split entry in term 1 at log time 5, and waits until it is applied. Log time is the leader's clock as
- * stored in the log.
- */
+/** Appends a split entry in term 1 at log time 5, and waits until it is applied. */
 async function applySplit(driver: StorageDriver, splitRecord: Split): Promise<void> {
   const payload = encodeSplit(splitRecord);
   const end = RECORD_HEADER_BYTES + payload.length;
-  // A record is an encoded log entry, padded to a multiple of 8 bytes. `sealRecord` writes its header and checksum.
+  // A record is padded to a multiple of 8 bytes. `sealRecord` writes its header and checksum.
   const record = new Uint8Array(Math.ceil(end / 8) * 8);
   record.set(payload, RECORD_HEADER_BYTES);
   const index = ++driver.lastIndex;
@@ -108,9 +104,9 @@ test('a split creates a child group with its own key range, which survives a reo
   // The child's log starts after index 2, the index of the split entry.
   assert.deepEqual(groups.at(-1), [2, NODE_ID, 2, CONF]);
 
-  // Remove group 2. 9 is the tag, a request id that is returned with the response. Status 0 means success.
-  driver.storage.removeReplica(2, NODE_ID, 9);
+  driver.storage.removeReplica(/* group */ 2, /* replicaId */ NODE_ID, /* tag */ 9);
   const [response] = await driver.waitForResponses();
+  // Status 0 means success.
   assert.deepEqual([response?.tag, response?.status, response?.bytes.length], [9, 0, 0]);
   assert.equal(driver.storage.stateMachine.keyRange(2), null);
   await driver.close();

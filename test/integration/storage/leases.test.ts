@@ -10,6 +10,8 @@ import { attachStorage, CACHED_HEADER_BYTES, type LeaseCheck, type Storage } fro
 import { commandBatch, GROUP, makeTempDir, putBatch, StorageDriver } from '../../support/storage.js';
 
 const FOREVER = Number.POSITIVE_INFINITY;
+/** A lease does not serve keys that expire by its log time horizon. This value excludes no key. */
+const NO_HORIZON = 0;
 
 /** Opens a storage in which `a` and `b` have the value 1. */
 async function open(t: TestContext): Promise<StorageDriver> {
@@ -42,10 +44,10 @@ test('a key is read only between the start of a lease and its expiry or end', as
   const { storage } = await open(t);
   const { leases } = storage;
   assert.deepEqual(read(storage, 'a'), ['miss']);
-  leases.start(GROUP, leases.now(), 0);
+  leases.start(GROUP, leases.now(), NO_HORIZON);
   assert.deepEqual(read(storage, 'a'), ['miss']);
   assert.equal(leases.tryUse(GROUP), false);
-  leases.start(GROUP, FOREVER, 0);
+  leases.start(GROUP, FOREVER, NO_HORIZON);
   assert.deepEqual(read(storage, 'a', 'c'), ['1', 'absent']);
   assert.deepEqual([leases.takeWasRead(GROUP), leases.takeWasRead(GROUP)], [true, false]);
   leases.end(GROUP);
@@ -56,9 +58,9 @@ test('a key is read only between the start of a lease and its expiry or end', as
 test('an unapplied entry blocks only the keys that it writes, also after the lease is extended', async (t) => {
   const driver = await open(t);
   const { storage } = driver;
-  storage.leases.start(GROUP, /* expiresAtMs */ 0, 0);
+  storage.leases.start(GROUP, /* expiresAtMs */ 0, NO_HORIZON);
   driver.submit(putBatch({ a: '2' }), putBatch({ c: '2' }));
-  storage.leases.start(GROUP, FOREVER, 0);
+  storage.leases.start(GROUP, FOREVER, NO_HORIZON);
   assert.deepEqual(read(storage, 'a', 'b', 'c'), ['miss', '1', 'miss']);
   assert.deepEqual(checkRead(storage, ['b', 'a']), { kind: 'afterApplying', index: driver.lastIndex });
   await driver.writeAndApply();
@@ -71,7 +73,7 @@ test('an unapplied entry blocks all keys if it precedes the lease or does not na
   const noOp: Uint8Array[] = [];
   for (const batches of [[putBatch({ a: '2' })], noOp, [commandBatch(COMMAND.deleteRange, 'x', 'y')]]) {
     driver.submit(...batches);
-    storage.leases.start(GROUP, FOREVER, 0);
+    storage.leases.start(GROUP, FOREVER, NO_HORIZON);
     assert.deepEqual(read(storage, 'b'), ['miss']);
     await driver.writeAndApply();
     assert.deepEqual(read(storage, 'b'), ['1']);
@@ -80,7 +82,7 @@ test('an unapplied entry blocks all keys if it precedes the lease or does not na
 
 test('a key that a transaction has locked is not read', async (t) => {
   const driver = await open(t);
-  driver.storage.leases.start(GROUP, FOREVER, 0);
+  driver.storage.leases.start(GROUP, FOREVER, NO_HORIZON);
   const lockRequests = encodeLockRequests(['a'], () => WANTS.nothing);
   await driver.writeAndApply(commandBatch(COMMAND.prepare, 'a', lockRequests, { coordinator: 2 }));
   assert.deepEqual(read(driver.storage, 'a', 'b'), ['miss', '1']);
@@ -91,10 +93,10 @@ for (const cause of ['the horizon', 'an unapplied entry']) {
     const driver = await open(t);
     const { storage } = driver;
     await driver.writeAndApply(commandBatch(COMMAND.put, 'a', '2', { ttlMs: 100 }));
-    storage.leases.start(GROUP, FOREVER, 99);
+    storage.leases.start(GROUP, FOREVER, /* logTimeHorizon */ 99);
     assert.deepEqual(read(storage, 'a'), ['2']);
     driver.logTime = 100;
-    if (cause === 'the horizon') storage.leases.start(GROUP, FOREVER, FOREVER);
+    if (cause === 'the horizon') storage.leases.start(GROUP, FOREVER, /* logTimeHorizon */ FOREVER);
     else driver.submit(putBatch({ c: '2' }));
     assert.deepEqual(read(storage, 'a', 'b'), ['miss', '1']);
     await driver.writeAndApply();
@@ -104,7 +106,7 @@ for (const cause of ['the horizon', 'an unapplied entry']) {
 
 test('a read that is malformed or has no keys is refused', async (t) => {
   const { storage } = await open(t);
-  storage.leases.start(GROUP, FOREVER, 0);
+  storage.leases.start(GROUP, FOREVER, NO_HORIZON);
   assert.equal(storage.leases.checkRead(GROUP, new Uint8Array(3)).kind, 'refused');
   assert.equal(checkRead(storage, []).kind, 'refused');
 });
@@ -112,7 +114,7 @@ test('a read that is malformed or has no keys is refused', async (t) => {
 test('all handles see a lease until the handle that started it is closed', async (t) => {
   const { storage } = await open(t);
   const holder = attachStorage(storage.token, () => undefined);
-  holder.leases.start(GROUP, FOREVER, 0);
+  holder.leases.start(GROUP, FOREVER, NO_HORIZON);
   await attachStorage(storage.token, () => undefined).close();
   assert.deepEqual(read(storage, 'a'), ['1']);
   await holder.close();

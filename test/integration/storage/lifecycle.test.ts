@@ -55,7 +55,7 @@ test('storage opens with default options, close() is idempotent, and later calls
   await Promise.all([storage.close(), storage.close()]);
   await storage.close();
   assert.equal(storage.failure()?.code, 'ERAFT_CLOSED');
-  assert.equal(storage.failure()?.code, 'ERAFT_CLOSED');
+  assert.equal(storage.failure()?.code, 'ERAFT_CLOSED', 'reading the failure must not clear it');
   // The arguments of these calls do not matter.
   assert.throws(() => storage.stateMachine.appliedIndex(1), errorWithCode('ERAFT_CLOSED'));
   assert.throws(

@@ -70,7 +70,7 @@ test('a sealed and submitted record becomes durable, is applied, and yields one 
   await driver.close();
 });
 
-test('inspect reports the offset of the first invalid record, and rejects an output array that is too small', async (t) => {
+test('inspectRecords rejects a corrupt or truncated record, and an output array that is too small', async (t) => {
   const driver = await StorageDriver.open({ dir: makeTempDir(t) });
   const records = Buffer.concat([
     driver.buildRecord(putBatch({ a: '1' })),
@@ -155,9 +155,9 @@ test('invalid arguments are rejected without side effects', async (t) => {
   await driver.close();
 });
 
-test('reads from memory return synchronously, and scans and log fetches return asynchronous responses', async (t) => {
+test('a read from memory returns synchronously, with as many responses as fit the buffer', async (t) => {
   const driver = await StorageDriver.open({ dir: makeTempDir(t) });
-  const { log, stateMachine } = driver.storage;
+  const { stateMachine } = driver.storage;
   await driver.writeAndApply(putBatch({ a: '1', b: '2', c: '3' }));
   // Two read batches, with the tags 7 and 8.
   const requests = Buffer.concat([
@@ -180,7 +180,13 @@ test('reads from memory return synchronously, and scans and log fetches return a
   assert.ok(read.entries.next() && read.entries.present);
   assert.deepEqual([text(read.entries.copyValue()), read.entries.revision], ['2', 2]);
   assert.ok(read.entries.next() && !read.entries.present);
+  await driver.close();
+});
 
+test('a scan returns a page asynchronously, and fails once its read snapshot is closed', async (t) => {
+  const driver = await StorageDriver.open({ dir: makeTempDir(t) });
+  const { stateMachine } = driver.storage;
+  await driver.writeAndApply(putBatch({ a: '1', b: '2', c: '3' }));
   // The first page opens a read snapshot. The request for the second page fails, because that snapshot was closed.
   const firstPageRequest = fullScanRequest(/* limit */ 2, SNAPSHOT.open);
   stateMachine.scan(GROUP, /* tag */ 21, firstPageRequest, 0, firstPageRequest.length);
@@ -195,7 +201,13 @@ test('reads from memory return synchronously, and scans and log fetches return a
   stateMachine.scan(GROUP, /* tag */ 22, secondPageRequest, 0, secondPageRequest.length);
   const [lostSnapshotResponse] = await driver.waitForResponses();
   assert.equal(errorCodeFromWire(lostSnapshotResponse?.status ?? 0), 'ERAFT_SNAPSHOT_LOST');
+  await driver.close();
+});
 
+test('fetch and readTail return the same record, and nothing beyond the end of the log', async (t) => {
+  const driver = await StorageDriver.open({ dir: makeTempDir(t) });
+  const { log } = driver.storage;
+  await driver.writeAndApply(putBatch({ a: '1', b: '2', c: '3' }));
   // `fetch` reads log entries from disk, and `readTail` from memory. Both take (group, from, to, maxBytes, ...).
   log.fetch(GROUP, 1, 1, MiB, /* tag */ 23);
   const [fetched] = await driver.waitForResponses();

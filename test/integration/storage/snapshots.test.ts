@@ -1,9 +1,8 @@
 // Tests the storage engine's Raft snapshots: streaming, installation, restore and inspection.
 //
-// An asynchronous call takes a tag as its last argument, a request id that is returned with its response. In stepped
-// mode the storage engine has no threads, and works only when `step()` is called.
+// An asynchronous call takes a tag as its last argument, a request id that is returned with its response.
 import assert from 'node:assert/strict';
-import { existsSync, readdirSync, writeFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import { errorCodeFromWire } from '../../../ts/base/errors.js';
@@ -122,7 +121,7 @@ test('a transfer starts again after a restart, and installs the state at which t
   const dir = makeTempDir(t);
   let follower = await open(dir, 2);
   await follower.writeAndApply(putBatch({ old: 'x' }));
-  assert.equal((await sendChunks(snapshot, follower, 3)).length, 0);
+  assert.equal((await sendChunks(snapshot, follower, /* chunksMax */ 3)).length, 0);
   assert.equal(follower.getCached('old'), 'x');
   await follower.close();
   follower = await open(dir, 2);
@@ -168,7 +167,9 @@ test('invalid snapshot calls and corrupt chunks are rejected, and another transf
       errorWithCode('ERAFT_BAD_REQUEST'),
     );
   const corrupt = (snapshot.chunks[1] ?? assert.fail()).map((byte, i) => (i === 100 ? byte ^ 1 : byte));
-  await sendChunks(snapshot, follower, 1);
+  await sendChunks(snapshot, follower, /* chunksMax */ 1);
+  // In order: an unknown stream, a snapshot of an empty group, the installation of an incomplete transfer, a corrupt
+  // chunk, a chunk after the transfer has failed, and a snapshot that is larger than the disk.
   for (const [call, code] of [
     [() => snapshots.readStream(99, 1), 'ERAFT_SNAPSHOT_LOST'],
     [() => snapshots.openSnapshot(GROUP, 1), 'ERAFT_BAD_REQUEST'],
@@ -241,7 +242,7 @@ test('the concatenated chunks are a backup that can be inspected and restored in
 test('restoring a truncated or missing backup fails and creates no directory', async (t) => {
   const driver = await openWithEntries(makeTempDir(t), 1);
   const file = await writeBackup(t, driver);
-  writeFileSync(`${file}.cut`, (await import('node:fs')).readFileSync(file).subarray(0, -8));
+  writeFileSync(`${file}.cut`, readFileSync(file).subarray(0, -8));
   const dir = join(makeTempDir(t), 'restored');
   const options = { dir, nodeId: 5, bootstrapId: 'f'.repeat(32), ...SMALL_STORAGE_OPTIONS };
   await assert.rejects(restoreDataDir(`${file}.cut`, CONF, options), errorWithCode('ERAFT_DATA_DAMAGED'));

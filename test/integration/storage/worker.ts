@@ -9,11 +9,11 @@ if (token !== undefined) {
   // The token identifies the parent's storage engine. This thread applies entry 2, fetches it from the log with tag 5,
   // and reports the results and responses that it received.
   const driver = StorageDriver.attach((onProgress) => attachStorage(token, onProgress));
-  driver.storage.stateMachine.apply(GROUP, 2, true, true);
+  driver.storage.stateMachine.apply(GROUP, /* to */ 2, /* wantResults */ true, /* isUrgent */ true);
   await driver.waitUntil(
     () => driver.storage.stateMachine.appliedIndex(GROUP) >= 2 && driver.storage.poll().resultsBytes > 0,
   );
-  driver.storage.log.fetch(GROUP, 2, 2, 1 << 20, 5);
+  driver.storage.log.fetch(GROUP, /* from */ 2, /* to */ 2, /* maxBytes */ 1 << 20, /* tag */ 5);
   const responses = await driver.waitForResponses();
   const report = {
     results: driver.takeResults().map((item) => item.lastIndex),
@@ -26,7 +26,7 @@ if (token !== undefined) {
   const driver = await StorageDriver.open({ dir: dir ?? '', inlineBytesMax: 0 });
   for (let n = 0; n < 100; n++) driver.submit(putBatch({ [`key-${n}`]: 'x'.repeat(1000) }));
   await driver.waitUntil(() => driver.storage.poll().durableSeq > 0);
-  driver.storage.stateMachine.apply(GROUP, 1, true, true);
+  driver.storage.stateMachine.apply(GROUP, /* to */ 1, /* wantResults */ true, /* isUrgent */ true);
   if (scenario === 'exit') process.exit(7);
   parentPort?.postMessage('open');
   setInterval(() => undefined, 60_000); // Keeps the thread alive until it is terminated.

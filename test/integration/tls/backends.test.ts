@@ -138,6 +138,7 @@ for (const [name, create] of Object.entries(UNUSABLE_FOR_UWS)) {
     const reloadAndFetch = async (files: Partial<Pems>): Promise<string[]> => {
       await writePemFiles(dir, files);
       capturesTimer = true;
+      // Two polls load the files. The further ones must not repeat a warning.
       for (let i = 0; i < 4; i++) await poll();
       capturesTimer = false;
       return Promise.all([server.address, server.redisAddress ?? ''].map(fetchServerCert));

@@ -37,7 +37,8 @@ const handlers: Partial<BackendHandlers> = {
 
 function backendTest(name: string, runClient: (port: number) => Promise<void>): void {
   storeTest(name, async (_, dir) => {
-    while (!shouldEndConnection()); // uses up the exempt responses
+    // The backend ends the connection after a random sample of responses. Use up the first ones, which are exempt.
+    while (!shouldEndConnection());
     const tls = await loadTls(await writePemFiles(dir, pems));
     await backendRunner('uws')(handlers, ({ port }) => runClient(port), { tls });
   });
@@ -65,7 +66,7 @@ for (const target of [
 
 backendTest('the response that ends a connection is complete', async (port) => {
   const { random } = Math;
-  Math.random = () => 0;
+  Math.random = () => 0; // puts every response into the sample that ends its connection
   try {
     for (const [method, path, ...expected] of [
       ['HEAD', '/', 200, '12000', ''],

@@ -78,15 +78,13 @@ export class RecordingHandler implements NetworkHandler {
     const { bootstrapId, cluster: clusterId, node, directoryId } = this.ownHello;
     return validateHello(
       {
-        ...{
-          bootstrapId,
-          clusterId,
-          nodeId: node,
-          directoryId,
-          highestNodeId: 0xffff_ffff,
-          // The feature level (version of replicated behaviour) that peers must support, and its first release.
-          level: { number: 1, since: '1.0.0' },
-        },
+        bootstrapId,
+        clusterId,
+        nodeId: node,
+        directoryId,
+        highestNodeId: 0xffff_ffff,
+        // The feature level that peers must support, and its first release.
+        level: { number: 1, since: '1.0.0' },
         memberDirectoryId: (id) => this.members.get(id),
       },
       peerHello,
@@ -108,7 +106,7 @@ export class RecordingHandler implements NetworkHandler {
 
   /** `problem` says why the port is not listening, and is undefined once it is. */
   onListenStatus(problem: string | undefined): void {
-    this.#record({ kind: 'listening', id: this.ownHello.node, value: problem ?? '' });
+    this.#record({ kind: 'listening', id: this.ownHello.node, value: problem });
   }
 
   /** `head` is the frame's message, and `tail` is the bulk data that follows it. */

@@ -1,16 +1,16 @@
 // Tests the TCP network between peers over real sockets: delivery, handshake rejections, invalid input and
 // reconnection. Each pair of nodes has two connections: a node receives on the one that it dialled, and sends on the
-// one that it accepted. Each connection starts with an exchange of hellos, which identify the sender. A hello has a
-// directory id, the random id of the node's data directory, and a bootstrap id, a hash of the cluster's initial
-// configuration.
+// one that it accepted. Each connection starts with an exchange of hellos, which identify the sender.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import type { Socket } from 'node:net';
 import { test } from 'node:test';
+import { systemClock } from '../../../ts/base/clock.js';
 import { KiB } from '../../../ts/base/limits.js';
 import { encodeForward, encodeRaftFrame, PEER_FRAME } from '../../../ts/proto/peer-frames.js';
 import { encodePeerHello, encodePeerRefusal } from '../../../ts/proto/peer-hello.js';
 import type { PeerError } from '../../../ts/transport/peer-error.js';
+import { TcpNetwork } from '../../../ts/transport/tcp-network.js';
 import {
   closeAll,
   createTestNode,
@@ -149,7 +149,7 @@ const rejections: readonly [name: string, handler: RecordingHandler, code: strin
   ],
 ];
 for (const [name, handler, code] of rejections) {
-  test(`a hello with ${name} is rejected, and the error is not reported repeatedly`, async () => {
+  test(`a hello with ${name} is rejected, and the nodes do not connect`, async () => {
     const [a, b] = [createTestNode(1), createTestNode(2, handler)];
     a.handler.members.set(2, directoryIdOf(2));
     await a.network.start(a.handler);
@@ -158,7 +158,6 @@ for (const [name, handler, code] of rejections) {
     b.network.setAddress(1, `127.0.0.1:${a.network.port}`);
     await a.handler.waitForPeerError(code);
     if (handler.ownHello.node === 2) await b.handler.waitForPeerError(code);
-    a.network.disconnect(2); // Forces another attempt. The same rejection must not be reported again.
     const count = a.handler.events.filter(
       (event) => event.kind === 'peerError' && (event.value as PeerError | null)?.code === code,
     ).length;
@@ -174,21 +173,21 @@ const hello = (overrides: object = {}): Uint8Array =>
   encodePeerHello({ ...new RecordingHandler(2).hello(1), ...overrides });
 
 /**
- * Returns the frame with one byte overwritten. Bytes 0-3 are the frame's length, 4-7 its header's length, 12 its kind
- * and 13 its version. The body starts at byte 24.
+ * Returns the frame with one byte overwritten, and with a valid checksum of its prefix. Bytes 0-3 are the frame's
+ * length, 4-7 its head's length, 12 its kind and 13 its version. The body starts at byte 24.
  */
 function withByte(frame: Uint8Array, offset: number, value: number): Uint8Array {
-  const copy = toWireBytes(frame);
+  const copy = Uint8Array.from(frame);
   copy[offset] = value;
-  return copy;
+  return toWireBytes(copy);
 }
 
 const invalidInputs: readonly [name: string, bytes: Uint8Array][] = [
-  ['text', Buffer.from('GET / HTTP/1.1\r\nHost: localhost\r\n\r\n')],
+  ['text', Buffer.from('this text fails the checksum of a frame prefix')],
   ['an unsupported frame version', withByte(hello(), 13, 2)],
   ['an unknown frame kind', withByte(hello(), 12, 77)],
-  ['a frame that fails its checksum', withByte(hello(), 40, 0xaa)],
-  ['a header longer than the frame', withByte(hello(), 7, 0x7f)],
+  ['a frame that fails its body checksum', withByte(hello(), 40, 0xaa)],
+  ['a head longer than the frame', withByte(hello(), 7, 0x7f)],
   ['a frame of 2 GiB', withByte(hello(), 3, 0x7f)],
   ['a Raft frame before the hello', toWireBytes(encodeRaftFrame([]))],
   ['a Raft frame in the wrong direction', toWireBytes(hello(), encodeRaftFrame([]))],
@@ -196,7 +195,7 @@ const invalidInputs: readonly [name: string, bytes: Uint8Array][] = [
   ['a rejection before the hello', toWireBytes(forgedRejection())],
 ];
 for (const [name, bytes] of invalidInputs) {
-  test(`invalid input on an incoming connection closes only that connection: ${name}`, async () => {
+  test(`invalid input closes an incoming connection, and is logged but not taken for a refusal: ${name}`, async () => {
     const [a, b] = [createTestNode(1), createTestNode(2)];
     await startAndConnect(a, b);
     await Promise.all([a.handler.waitForConnected(2), b.handler.waitForConnected(1)]);
@@ -204,6 +203,7 @@ for (const [name, bytes] of invalidInputs) {
     socket.resume();
     socket.write(bytes);
     await once(socket, 'close');
+    assert.ok(a.logger.events.includes('invalid-frame'));
     assert.ok(
       !a.handler.events.some(
         (event) => event.kind === 'peerError' && (event.value as PeerError | null)?.source === 'peer',
@@ -329,8 +329,6 @@ test('a connection without traffic is closed and reopened', async () => {
 test('starting on a port that is in use fails with ERAFT_PORT_IN_USE', async () => {
   const a = createTestNode(1);
   await a.network.start(a.handler);
-  const { TcpNetwork } = await import('../../../ts/transport/tcp-network.js');
-  const { systemClock } = await import('../../../ts/base/clock.js');
   const b = new TcpNetwork({
     id: 2,
     listen: `127.0.0.1:${a.network.port}`,

@@ -8,7 +8,7 @@ import type { Socket } from 'node:net';
 import { test } from 'node:test';
 import {
   encodeForward,
-  encodeRaftFrame,
+  encodePeerFrame,
   PEER_FRAME,
   PEER_PREFIX_BYTES,
   stampPeerFrameSequence,
@@ -183,8 +183,9 @@ test('a connection that delivers a frame too slowly is closed, even though bytes
 test('before the hello, a frame that exceeds the hello size limit is rejected', async () => {
   const a = createTestNode(1);
   const { server, address } = await startFakePeer((socket) => {
-    const large = Buffer.alloc(PEER_HELLO_BYTES_MAX + 1);
-    socket.once('data', () => socket.write(toWireBytes(Buffer.concat([encodeRaftFrame([]), large]))));
+    // The announced tail is never sent, so only the length in the prefix can make the frame invalid.
+    const oversized = encodePeerFrame(PEER_FRAME.hello, new Uint8Array(1), /* tailBytes */ PEER_HELLO_BYTES_MAX);
+    socket.once('data', () => socket.write(toWireBytes(oversized)));
   });
   await a.network.start(a.handler);
   a.network.setAddress(2, address);

@@ -32,6 +32,7 @@ export function comparable(name: string, reply: Reply): Reply {
   if (/^(KEYS|HKEYS|HVALS|SMEMBERS|SINTER|SUNION|SDIFF|SPOP)$/.test(name)) return sorted(reply, 1);
   if (name === 'HGETALL') return sorted(reply, 2);
   if (/SCAN$/.test(name)) return reply.map((part) => sorted(part, name === 'SSCAN' ? 1 : 2));
+  // Element 3 of a row is the entry's idle time.
   if (name === 'XPENDING')
     return reply.map((row) => (Array.isArray(row) && row[3]?.[0] === ':' ? row.with(3, ':') : row));
   return name === 'XINFO' ? withoutTimesAndLayout(reply) : reply;
