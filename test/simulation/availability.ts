@@ -20,18 +20,18 @@ export type UnavailabilityCause =
   /** Each intact copy needs entries that the damaged replicas have compacted. */
   | 'intact-copy-outdated'
   /**
-   * The quorum needs a node with a damaged store, and another group of that node has one of the causes above. A store is
-   * only replaced as a whole, and until then its node may neither apply a split nor take further entries.
+   * The quorum needs a node with a damaged store, and another group of that node has one of the causes above. A store
+   * is only replaced as a whole, and until then its node may neither apply a split nor take further entries.
    */
   | 'rebuild-waits-for-other-group'
-  /** The quorum needs a node that has yet to learn of the split from the parent shard, which has one of the first causes. */
+  /** The quorum needs a node that has yet to learn of the split, and the parent shard has an accepted cause too. */
   | 'split-waits-for-parent'
   /**
-   * The quorum needs a node that joined later, and has missed two successive splits. The shard between them has left it,
-   * so it cannot tell whether it has had the replica before.
+   * The quorum needs a node that joined later, and has missed two successive splits. The shard between them has left
+   * the node, so the node cannot tell whether it has had the replica before.
    */
   | 'voter-missed-two-splits'
-  /** Two damaged nodes have each missed a split, and each needs the other's vote in that new shard to discard its store. */
+  /** Two damaged nodes have each missed a split. Each needs the other's vote in a new shard to discard its store. */
   | 'rebuilds-wait-for-each-other'
   /** One node waits for a shard's state before it creates a replica of a descendant, and another does the reverse. */
   | 'creations-wait-for-each-other';
@@ -83,7 +83,7 @@ export class Availability {
     return this.#hasQuorum(group, informed) ? this.#causeInNewShard(group, informed) : 'split-waits-for-parent';
   }
 
-  /** The cases at the end of docs/internals/replica-safety.md, which last only while a member is down. */
+  /** The cases that docs/internals/replica-safety.md lists for a new shard. They last only while a member is down. */
   #causeInNewShard(group: GroupChecker, nodes: readonly SimulatedNode[]): UnavailabilityCause | undefined {
     if (this.#deps.copies.membersOf(group).every(({ running }) => running)) return undefined;
     const isDamaged: Obstacle = (node, held) =>
@@ -117,7 +117,7 @@ export class Availability {
     );
   }
 
-  /** Returns whether another unavailable group keeps `node` out of `group`, which in turn keeps a peer out of that one. */
+  /** Returns whether another unavailable group keeps `node` out of `group`, while `group` keeps a peer out of it. */
   #waitsMutually(group: GroupChecker, node: SimulatedNode, isObstacle: Obstacle): boolean {
     const { nodes, groups, copies } = this.#deps;
     const waits = (waiting: SimulatedNode, held: GroupChecker, lacked: GroupChecker): boolean => {

@@ -34,7 +34,8 @@ const VERSION_WITH_TTL = 2;
 export function readBackupEntries(file: Buffer): Map<string, BackupEntry> {
   const entries = new Map<string, BackupEntry>();
   let nextStartKey = '';
-  // If there are users, the meta group's snapshot comes first. It holds no client keys.
+  // A split store's backup starts with the meta group if that may have users or idempotency keys.
+  // That snapshot holds no client keys.
   const hasSystemKeys = file[SYSTEM_OFFSET] === 1;
   assert.equal(holdsSystemKeys(file), hasSystemKeys, "the product's own reader of the header agrees");
   const firstOffset = hasSystemKeys ? readSnapshotFile(file, 0, () => undefined) : 0;

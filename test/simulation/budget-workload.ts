@@ -1,5 +1,5 @@
-// Changes the cluster's cost budget, while scripts run that exceed only one of its two values. Replicas that used
-// different budgets for an entry would diverge. A script that is stopped must have no effect (RedisAtomic).
+// Switches the cluster's cost budget between two values, while scripts run that exceed only the lower one. Replicas
+// that used different budgets for an entry would diverge. A script that is stopped must have no effect (RedisAtomic).
 import { EraftError } from '../../ts/base/errors.js';
 import { MiB } from '../../ts/base/limits.js';
 import { Prng } from '../../ts/simulation/prng.js';

@@ -1,5 +1,5 @@
-// Runs the loops of the workloads that accompany the main one: redis-workload.ts, access-workload.ts and
-// backup-workload.ts. Their keys contain a tilde, so the main workload's history ignores them.
+// Runs the loops of the workloads that accompany the main one, such as redis-workload.ts and access-workload.ts.
+// Their keys contain a tilde, so the main workload's history ignores them.
 import { EraftError } from '../../ts/base/errors.js';
 import type { Prng } from '../../ts/simulation/prng.js';
 import { ProcessClock, type VirtualTime } from '../../ts/simulation/virtual-clock.js';

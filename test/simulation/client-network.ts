@@ -53,8 +53,8 @@ export class ClientNetwork {
   readonly #lastNodeByAddress = new Map<string, SimulatedNode>();
   readonly #partitions = new Map<number, ReadonlySet<number>>(); // node id to the clients that cannot reach it
   /**
-   * The header of the last batch of writes that any client sent in a session (which numbers batches to deduplicate
-   * retries). The `guess-session` fault uses it to forge a batch in another client's session.
+   * The summary of the last batch of writes that any client sent. If that batch has a session, the `guess-session`
+   * fault uses it to forge the session's next batch.
    */
   lastBatch: BatchSummary | null = null;
   readonly #connections = new Set<SimulatedConnection>();
@@ -224,9 +224,7 @@ class SimulatedWebSocket extends SimulatedConnection implements MessageSocket {
 
   #observeRequest(frame: Uint8Array): void {
     this.#network.options.checker.onRequest(this, frame);
-    if (frame[0] !== FRAME.write) return;
-    const header = decodeBatchSummary(frameBody(frame));
-    if (header.session !== 0) this.#network.lastBatch = header; // 0 means no session
+    if (frame[0] === FRAME.write) this.#network.lastBatch = decodeBatchSummary(frameBody(frame));
   }
 
   /** Simulates a ping and its pong. */

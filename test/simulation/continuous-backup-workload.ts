@@ -1,8 +1,8 @@
 // Runs continuous backup to a slow and unreliable target, while a writer creates numbered keys, one after the other.
 // After the run, restore-check.ts restores some points and checks this invariant:
 //
-// RestorePointExact: a restore point has the keys from 1 to some n. They include every key that was acknowledged before
-// the point started, and none whose write began after its time.
+// RestorePointExact: a restore point has the first n keys, for some n. They include every key that was acknowledged
+// before the point started, and none whose write began after its time.
 import { EraftError } from '../../ts/base/errors.js';
 import { Prng } from '../../ts/simulation/prng.js';
 import type { MemoryTarget } from '../support/memory-target.js';

@@ -2,11 +2,11 @@
 //
 // - WatchMatchesLog: for each key, a watcher receives a gapless run of the changes in the log, and eventually the last
 //   change.
-// - NoExpiredRead: a read never returns a key that had expired by the log time of an earlier, completed write.
+// - NoExpiredRead: a read never returns a key that had expired by the TTL time of an earlier, completed write.
 // - TtlVisible: an entry has no `ttlMs` only if the log has made that revision of its key permanent.
 // - LockExclusive: a lock is not granted while its previous holder still relies on it, and fencing tokens increase.
 //
-// ttl-time.ts compares TTL time, which this file calls log time, with real time.
+// ttl-time.ts compares TTL time with real time.
 import type { ChangeBatch, Lock } from '../../ts/client/key-value.js';
 import { COMMAND, COMMAND_FLAG } from '../../ts/proto/command-batch.js';
 import { Prng } from '../../ts/simulation/prng.js';
@@ -78,7 +78,7 @@ export class CoordinationWorkload {
   /** The changes that each client's current watch has received. */
   readonly #activeWatches = new Map<OpenWatch, ChangesByKey>();
   /**
-   * The completed reads. Each read follows a write to the neighboring key, so the log time of that write is a lower
+   * The completed reads. Each read follows a write to the neighboring key, so the TTL time of that write is a lower
    * bound for the time of the read.
    */
   readonly #reads: {
@@ -102,7 +102,7 @@ export class CoordinationWorkload {
   /** Starts three loops on one client: writing and reading, locking, and watching. */
   start(store: Store, clock: ProcessClock): void {
     const isWriting = (): boolean => this.#isWriting;
-    this.#repeat(clock, /* meanPauseMs */ 300, isWriting, () => this.#writeOrRead(store));
+    this.#repeat(clock, /* meanPauseMs */ 300, isWriting, () => this.#writeAndRead(store));
     this.#repeat(clock, /* meanPauseMs */ 500, isWriting, () => this.#lock(store, () => this.#sleep(clock, 200)));
     this.#startWatcher(clock, (options) => store.watch({ initial: true, ...options }).batches());
   }
@@ -162,7 +162,7 @@ export class CoordinationWorkload {
   }
 
   /** May write a random key or change its TTL. Then writes the key's neighbor, and reads the key. */
-  async #writeOrRead(store: Store): Promise<void> {
+  async #writeAndRead(store: Store): Promise<void> {
     const prng = this.#prng;
     const key = prng.pick(KEYS);
     const ttlMs = 1 + prng.below(TTL_MS_MAX);
@@ -262,7 +262,7 @@ export class CoordinationWorkload {
       if (expiresAt <= time)
         throw new Violation(
           'NoExpiredRead',
-          `${key} (revision ${foundRevision}) expired at ${expiresAt}, but was read after log time ${time}`,
+          `${key} (revision ${foundRevision}) expired at ${expiresAt}, but was read after TTL time ${time}`,
         );
       if (!hasTtl && expiresAt !== Number.POSITIVE_INFINITY)
         throw new Violation('TtlVisible', `${key} (revision ${foundRevision}) expires at ${expiresAt}, but had no TTL`);
@@ -289,10 +289,9 @@ function recordChange(changesByKey: ChangesByKey, key: string, revision: number,
 }
 
 /**
- * Computes the expected changes and the live keys from the log. `putTimes` holds the log time of each put, and
+ * Computes the expected changes and the live keys from the log. `putTimes` holds the TTL time of each put, and
  * `expiryTimes` the latest expiry time that the put's value ever had. Both maps are keyed by `${key} ${revision}`. A
- * command's `number` is its TTL in ms, or 0 for none. A `touch` command changes only the TTL, and an `expire` command
- * deletes its key if the TTL has run out.
+ * `touch` command changes only the TTL, and an `expire` command deletes its key if the TTL has run out.
  */
 function replayLog(log: readonly AppliedCommand[]) {
   const changesByKey: ChangesByKey = new Map();

@@ -25,7 +25,7 @@ export class DelayedResponses {
     return this.#due.reduce((sum, { length }) => sum + length, 0);
   }
 
-  /** Like `Storage.takeResponses`, where `takeFromEngine` fills `out` with the responses that are not delayed yet. */
+  /** Like `Storage.takeResponses`, but applies the delays. `takeFromEngine` fills `out` with new responses. */
   take(out: Uint8Array, takeFromEngine: () => Output): Output {
     const [due] = this.#due;
     if (due !== undefined) {
@@ -42,7 +42,7 @@ export class DelayedResponses {
     }
   }
 
-  /** Moves the other responses to the start of the buffer, and returns their size. */
+  /** Holds back the responses that have a delay. Moves the others to the buffer's start, and returns their size. */
   #removeDelayed(buffer: Uint8Array): number {
     let end = 0;
     for (const { tag, bytes } of responsesIn(buffer.slice())) {

@@ -87,7 +87,8 @@ export class FaultBudget {
   canDamageStore(node: SimulatedNode, damage: StoreDamage): boolean {
     if (!node.running || node.storeCondition.phase !== 'intact' || node.hasDamagedStore || node.wiped) return false;
     if (node.multiRaft?.cluster.damage !== undefined) return false;
-    // A change in progress may already rely on this store, and only other damage can be withdrawn in that case.
+    // A membership change in progress may already rely on this store. The simulator then withdraws the damage
+    // (shard-copies.ts), which it cannot do for a damaged manifest.
     const mayRelyOnNode = (group: GroupChecker): boolean => damage === 'manifest' && mayBeChanging(group);
     return this.#groupsOn(node).every((group) => this.#hasCopyWithout(group, node) && !mayRelyOnNode(group));
   }

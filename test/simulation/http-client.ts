@@ -38,8 +38,8 @@ export class HttpClient {
    */
   async call(input: Input): Promise<Output> {
     const deadline = this.#deadline();
-    // Reads need no key. A get of many keys is made by downloading a backup, so one attempt may take the whole
-    // timeout.
+    // Reads need no idempotency key. A get of many keys is made by downloading a backup, so one attempt may take the
+    // whole timeout.
     if (input.op === 'get' || input.op === 'scan') {
       const attemptMs = isBackup(input) ? this.#options.timeoutMs : ATTEMPT_TIMEOUT_MS;
       return parseHttpResponse(input, await this.#sendWithRetries(requestFor(input), deadline, attemptMs));

@@ -106,7 +106,7 @@ class SimulatedRequest implements BackendRequest {
   }
 }
 
-/** Delivers the response as a whole when it ends. With `stream`, the chunks of `write` are delivered at once instead. */
+/** Delivers the response as a whole when it ends. With `stream`, `write` delivers each chunk immediately instead. */
 class SimulatedResponse implements BackendResponse {
   aborted = false;
   started = false;

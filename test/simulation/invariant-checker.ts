@@ -2,7 +2,13 @@
 // group has its own GroupChecker; *cluster invariants* span all groups. The cluster starts with only the meta group,
 // and each split adds a group. A node's `tracker` holds the simulator's view of its replicas.
 import { META_GROUP } from '../../ts/proto/frame.js';
-import { decodeRaftFrame, type IncomingMessage, PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
+import {
+  decodeRaftFrame,
+  type IncomingMessage,
+  KIND_OFFSET,
+  PEER_FRAME,
+  PEER_PREFIX_BYTES,
+} from '../../ts/proto/peer-frames.js';
 import { decodeReadRounds, type GroupReadRound } from '../../ts/proto/read-round-frames.js';
 import { heartbeatOf } from '../../ts/raft/index.js';
 import type { SplitChild } from '../../ts/storage/index.js';
@@ -217,7 +223,8 @@ export class InvariantChecker implements ReplicaObserver {
  * read round and its reply claim as much as a heartbeat and its reply do, so they are returned as those.
  */
 export function decodeRaftMessages(frame: Uint8Array): readonly IncomingMessage[] {
-  if (frame[12] === PEER_FRAME.readRounds) return decodeReadRounds(frame.subarray(PEER_PREFIX_BYTES)).map(asHeartbeat);
+  if (frame[KIND_OFFSET] === PEER_FRAME.readRounds)
+    return decodeReadRounds(frame.subarray(PEER_PREFIX_BYTES)).map(asHeartbeat);
   const view = new DataView(frame.buffer, frame.byteOffset);
   // The prefix has the header's length at offset 4.
   const headerLength = view.getUint32(4, true);

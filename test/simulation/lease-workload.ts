@@ -1,6 +1,6 @@
 // The workload of runs with read leases. It reads the main workload's keys on random nodes as an embedding application
 // does: directly from the storage engine, one or several at a time, or with a frame. All reads join the main history.
-// It also changes the setting.
+// It also changes the cluster's lease duration, and turns leases off and on.
 
 import { type CachedEntries, EntryLookup } from '../../ts/kv/reads/entry-lookup.js';
 import { LEASED } from '../../ts/kv/reads/value-lookup.js';

@@ -42,6 +42,7 @@ const SERVE_MS = 3_000;
 const CATCH_UP_ENTRIES_MIN = 200;
 /** If `appendBytesMax` exceeds this, replicas must catch up within one timeout. */
 const TINY_APPEND_BYTES = 500;
+/** With tiny appends, the clients run for at least this long before a slow learner may catch up without their load. */
 const TINY_APPEND_WAIT_MS = 15_000;
 
 export interface LivenessPhaseDeps {
@@ -58,7 +59,7 @@ export interface LivenessPhaseDeps {
   readonly stepper: TimeStepper;
   /** The workload that exercises key expiry and watches. */
   readonly coordination: CoordinationWorkload;
-  /** The loops of the Redis, access control and backup workloads. */
+  /** The loops of the workloads that accompany the main one. */
   readonly loops: ClientLoops;
   readonly readiness: ReadinessCheck;
   readonly trace: Trace;
@@ -146,7 +147,7 @@ export class LivenessPhase {
       new Availability({ nodes: cluster.nodes, groups: checker().groups, faultBudget: faultBudget(), copies })
         .unavailable;
     const unexplained = () => unavailable().flatMap(({ group, cause }) => (cause === undefined ? group : []));
-    // A node that is restarting is no cause, because it returns.
+    // Wait for the nodes that are restarting, so that their absence is not accepted as a cause of unavailability.
     const isSettled = (node: SimulatedNode): boolean =>
       supervisor.keptDown.includes(node)
         ? !node.running
@@ -316,8 +317,8 @@ export class LivenessPhase {
   }
 
   /**
-   * Whether log repair must finish in this run. (In log repair, a node with a damaged log receives its entries again.)
-   * Repair may need all other members to be up, and the intact ones to be a quorum.
+   * Whether log repair must finish in this run. Repair may need all other members to be up, and the intact ones to be a
+   * quorum.
    */
   get #mustRepairFinish(): boolean {
     const { cluster, faultBudget, supervisor } = this.#deps;

@@ -113,8 +113,8 @@ export interface RunOptions {
   readonly readSnapshotIdleMs: number;
 
   /**
-   * The size of the table of client sessions, which deduplicate retried writes. A full table evicts the least recently
-   * used session. With a size below 2, clients make no progress.
+   * The size of the table of client sessions. A full table evicts a session for each new one. With a size below 2,
+   * clients make no progress.
    */
   readonly sessionsMax: number;
   /**
@@ -154,7 +154,10 @@ export interface RunOptions {
   readonly pauseBytes: number;
 }
 
-/** Keeps enough groups busy on each node that it defers followers and applies for longer. Such runs are expensive. */
+/**
+ * Keeps so many groups busy that each node lengthens the delay before it applies entries (ts/multiraft/log/applier.ts).
+ * Such runs are expensive.
+ */
 const MANY_BUSY_GROUPS = {
   nodes: 3,
   keys: 8,
@@ -179,7 +182,8 @@ export function drawOptions(seed: number): RunOptions {
 
 /** Such a run has shards and enough nodes to move them. Fewer calls and heartbeats keep its cost that of other runs. */
 function withOverlaps(options: RunOptions, prng: Prng): RunOptions {
-  // Logs can rarely be damaged unless all shards keep three replicas, and two at once only among five nodes.
+  // The fault budget rarely allows damage to a log unless all shards keep three replicas. It allows damage to two logs
+  // at once only in a cluster of five nodes.
   const isRedundant = options.seed % 10 === 8;
   const changesMembers = prng.chance(0.6);
   return {
@@ -410,7 +414,7 @@ export function applySettings(options: RunOptions, settings: readonly string[]):
     const [name = '', value = ''] = setting.split('=', 2);
     const current = result[name];
     if (Array.isArray(current)) result[name] = value === '' ? [] : value.split(',');
-    else if (typeof current === 'boolean') result[name] = value === 'true';
+    else if (typeof current === 'boolean' && (value === 'true' || value === 'false')) result[name] = value === 'true';
     else if (typeof current === 'number' && value !== '' && !Number.isNaN(Number(value))) result[name] = Number(value);
     else
       throw new Error(

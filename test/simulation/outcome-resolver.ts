@@ -49,6 +49,8 @@ export type AppliedCommand = DecodedCommand & {
 
 /** Within a record, each batch follows a prefix that starts with the batch's length as a u32. */
 const BATCH_PREFIX_BYTES = 8;
+/** The value of a transaction with an idempotency key starts with the hashes of its user and of that key. */
+const IDEMPOTENCY_ID_BYTES = 32;
 
 /** Collects the records that any node submits to its WAL, and replays the committed ones. */
 export class OutcomeResolver {
@@ -156,7 +158,7 @@ function* replayRecord(
   for (let offset = RECORD_HEADER_BYTES; offset < record.length; ) {
     const length = view.getUint32(offset, true);
     const body = record.subarray(offset + BATCH_PREFIX_BYTES, offset + BATCH_PREFIX_BYTES + length);
-    // An `events` command has no revision.
+    // The commands `events` and `backupRecord` have no revision.
     const commands = decodeCommands(body).filter(
       ({ kind }) => kind !== COMMAND.events && kind !== COMMAND.backupRecord,
     );
@@ -227,7 +229,7 @@ class SessionModel {
   #acceptIdempotencyKey(body: Uint8Array): boolean {
     const [command] = decodeCommands(body);
     if (command?.kind !== COMMAND.transact || command.value.length === 0) return true;
-    const id = command.value.subarray(0, 32).join();
+    const id = command.value.subarray(0, IDEMPOTENCY_ID_BYTES).join();
     if (this.#idempotencyIds.has(id)) return false;
     this.#idempotencyIds.add(id);
     return true;
@@ -235,12 +237,12 @@ class SessionModel {
 
   /**
    * Adds a session, whose id is the revision of its registration. If the table is full, evicts the least recently used
-   * one.
+   * session of the owner that has the most.
    */
   register(revision: number, secret: string, owner = 0): void {
     if (this.#sessions.size >= this.#max) {
       const all = [...this.#sessions];
-      // The new session's owner loses a tie.
+      // In a tie, the new session's owner gives up one of its own. Other ties go against the highest owner.
       const weightOf = (of: Session) =>
         all.filter(([, each]) => each.owner === of.owner).length + (of.owner === owner ? 0.5 : 0);
       const [oldest] = all.toSorted(
@@ -275,8 +277,8 @@ function u64(view: DataView, offset: number): number {
 
 /**
  * Returns a string that identifies a write. It is unique because the workload never reuses a value or an increment's
- * amount. Returns null for a deletion, which has nothing unique. A transaction is identified by its last write
- * of that kind, because a callback's earlier writes may be overwritten before they are sent.
+ * amount. Returns null for a deletion, which has nothing unique. A transaction is identified by its last put,
+ * append or increment, because a callback's earlier writes may be overwritten before they are sent.
  */
 function fingerprintOf(input: Input): string | null {
   if (input.op === 'put' || input.op === 'append') return `${input.key} ${input.value}`;

@@ -1,5 +1,4 @@
-// Starts and stops the processes of simulated nodes, and reports failures that no injected fault explains. A node runs
-// on a "machine", a numbered set of addresses that a later node can reuse.
+// Starts and stops the processes of simulated nodes, and reports failures that no injected fault explains.
 import { EraftError } from '../../ts/base/errors.js';
 import type { Prng } from '../../ts/simulation/prng.js';
 import type { Trace } from '../../ts/simulation/trace.js';

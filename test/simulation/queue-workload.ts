@@ -96,6 +96,7 @@ export class QueueWorkload {
 
   readonly #rewrite = async (id: number): Promise<void> => {
     const key = this.#prng.pick(KEYS);
+    // COPY is only the rewrite's temporary key, so drawing it selects the other script.
     await (key === COPY ? this.#eval(id, RESAMPLE_SCRIPT, [JOBS]) : this.#eval(id, REWRITE_SCRIPT, [key, COPY]));
   };
 

@@ -113,7 +113,10 @@ export class ReadinessCheck {
     }
   }
 
-  /** A node that may forward only one request cannot reserve a share per shard. A shard without a quorum can hold it. */
+  /**
+   * Returns whether a request for a shard without a quorum may occupy the node's only forwarding slot. The node then
+   * cannot serve the other shards either, which is not a violation.
+   */
   #mayLackForwardSlot(): boolean {
     if (this.#deps.options.forwardFramesMax > 1) return false;
     return this.#oneKeyPerShard().some((key) => !this.#hasQuorum(key));

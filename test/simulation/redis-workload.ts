@@ -25,7 +25,10 @@ const INCREMENT_SCRIPT = "local r = {} for i, key in ipairs(KEYS) do r[i] = redi
 const UNDECLARED_KEYS_SCRIPT = INCREMENT_SCRIPT.replace('KEYS', 'ARGV');
 const READ_SCRIPT = "return redis.call('MGET', unpack(KEYS))";
 
-/** Takes a transient key as its argument, so that the listener does not compare its stamp. */
+/**
+ * Creates and deletes a key. The key is an argument and is not declared, because the listener would compare the version
+ * stamp of a declared key that is under WATCH (ts/redis/listener/transaction.ts).
+ */
 const TRANSIENT_KEY_SCRIPT = `redis.call('SET', ARGV[1], 1) redis.call('DEL', ARGV[1])
   redis.call('TIME') return tostring(math.random())`;
 

@@ -1,6 +1,5 @@
 // Keeps a model (DiskImage) of what each replica of a simulated node should have on disk. A replica appears when its
-// node applies a shard split, which creates a child group, or when a shard moves to the node. `replicaOnNode` returns
-// the node's replica id in a group, or 0 if the node is not a member.
+// node applies a shard split, which creates a child group, or when a shard moves to the node.
 import { replicaOnNode } from '../../ts/multiraft/shards/shard-members.js';
 import { META_GROUP } from '../../ts/proto/frame.js';
 import { decodeGroupConf, inheritedFrom } from '../../ts/proto/group-conf.js';
@@ -41,7 +40,7 @@ export class ReplicaTracker {
   readonly #node: SimulatedNode;
   readonly #observer: ReplicaObserver;
   readonly #replicas = new Map<number, TrackedReplica>();
-  /** The log of a removed replica can reappear after a corruption, also in place of its successor's. */
+  /** After a corruption, the log of a removed replica can reappear, even in place of that of a later replica. */
   readonly #removed: TrackedReplica[] = [];
 
   constructor(node: SimulatedNode, observer: ReplicaObserver) {
@@ -106,7 +105,7 @@ export class ReplicaTracker {
     if (conf === undefined) return null;
     const members = decodeGroupConf(conf);
     const id = replicaOnNode(members, this.#node.id);
-    if (id === 0) return null;
+    if (id === 0) return null; // this node is not a member
     // Damage to the log can bring back a removed replica as it was before its first snapshot.
     if (index === 0) {
       const restored = this.#add(group, id, /* origin */ null);

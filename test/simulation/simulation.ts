@@ -107,10 +107,7 @@ export interface SimulationOutcome {
 /** The operations that clients ran against one cluster. */
 export interface ClusterHistory {
   readonly history: History;
-  /**
-   * Whether the cluster may have several shards. Revisions (the numbers that the store assigns to writes) then increase
-   * only per key.
-   */
+  /** Whether the cluster may have several shards. Revisions then increase only per key. */
   readonly isSharded: boolean;
   /**
    * The same history, in which the committed log was used to decide whether each write with unknown outcome took
@@ -162,7 +159,7 @@ export class Simulation implements SimulationContext {
   readonly #livenessPhase: LivenessPhase;
   /** The workload of watches, locks and TTLs. */
   readonly #coordination: CoordinationWorkload;
-  /** Runs the access control, backup and Redis workloads. */
+  /** Runs the workloads that accompany the main one, such as the backup and Redis workloads. */
   readonly #loops: ClientLoops;
   readonly #accessWorkload: AccessWorkload;
   readonly #backupWorkload: BackupWorkload;
@@ -170,7 +167,7 @@ export class Simulation implements SimulationContext {
   readonly #copies = this.#createShardCopies();
   readonly #overlaps: OverlapScheduler;
   #nextObservationAt = 0;
-  /** The terms in which the meta group (the Raft group with the cluster's metadata) had a leader. */
+  /** The terms in which the meta group had a leader. */
   readonly #leaderTerms = new Set<number>();
   readonly #crossShardCounts: CrossShardCounts = {};
   readonly #injectedFaults: FaultName[] = [];
@@ -187,38 +184,9 @@ export class Simulation implements SimulationContext {
     this.#outcomeResolver = new OutcomeResolver(options.sessionsMax);
     this.history = new HistoryRecorder(writeHistoryLine);
     this.prng = new Prng(options.seed, 'faults');
-    const clockPrng = new Prng(options.seed, 'clocks');
-    const diskPrng = new Prng(options.seed, 'disks');
     const ids = Array.from({ length: options.nodes }, (_, i) => i + 1);
-    const clockRates = new Map(ids.map((id) => [id, drawClockRate(options, clockPrng)]));
     const backupTarget = new MemoryTarget();
-    this.cluster = new Cluster({
-      ids,
-      random: new Prng(options.seed, 'replicas').next,
-      options: { ...nodeOptions(options), environment: { openBackupTarget: () => backupTarget } },
-      labelsOf: (machineId) => nodeLabels(options, machineId),
-      sessionsMax: options.sessionsMax,
-      clockRateOf: (id) => clockRates.get(id) ?? 1,
-      // The latency of a disk operation: 0.2 to 1.2 times the configured value.
-      diskMs: () => options.diskMs * (0.2 + diskPrng.next()),
-      bulkDelayMs: () =>
-        this.isHealed || options.bulkDelayMs === 0 ? 0 : diskPrng.between(0, 2 * options.bulkDelayMs),
-      observer: {
-        onActivity: (node) => this.checker.onActivity(node),
-        onRecords: (records, start, end) => this.#outcomeResolver.addRecords(records, start, end),
-        onReplicaCreated: (replica, origin) => this.checker.onReplicaCreated(replica, origin),
-        onSplit: (replica, child) => this.checker.onSplit(replica, child),
-        entriesUpTo: (group, index, term) => this.checker.entriesUpTo(group, index, term),
-        onSubmit: (replica, submission) => this.checker.onSubmit(replica, submission),
-        onRecovered: (replica, recovered) => this.checker.onRecovered(replica, recovered),
-        onStopping: (node) => this.clientNetwork.onNodeStopping(node),
-        onLog: (node, line, fields) => {
-          this.trace.log(`node ${node.id}: ${line}`);
-          this.#nextObservationAt = 0;
-          if (typeof fields.event === 'string') this.report({ ...fields, event: fields.event });
-        },
-      },
-    });
+    this.cluster = this.#createCluster(ids, backupTarget);
     const { time } = this.cluster;
     this.trace = new Trace(() => time.now(), writeLogLine);
     // A generous bound on recovery in the liveness phase: 20 s of slack, 30 elections, and one client timeout.
@@ -258,11 +226,71 @@ export class Simulation implements SimulationContext {
       trace: this.trace,
       checker: () => this.checker,
     });
+    this.clientNetwork = this.#createClientNetwork();
+    const appliedCommands = () => [...this.#outcomeResolver.appliedCommands(this.checker.groups)];
+    this.#coordination = new CoordinationWorkload({
+      options,
+      appliedCommands,
+      trace: this.trace,
+      now: () => this.now(),
+      nodes: () => this.nodes,
+      onUnexpectedError: this.#onUnexpectedError,
+    });
+    this.workloadRunner = this.#createWorkloadRunner(ids);
+    this.#loops = new ClientLoops(time, new Prng(options.seed, 'loops'), this.#onUnexpectedError);
+    const hasLostData = (node: SimulatedNode): boolean => this.faultBudget.wasEverLost(node);
+    this.#accessWorkload = new AccessWorkload({ ...this.#workloadDeps, hasLostData });
+    this.#backupWorkload = new BackupWorkload(this.#workloadDeps);
+    this.#continuousBackup = new ContinuousBackupWorkload(this.#workloadDeps, this, backupTarget);
+    this.#overlaps = this.#createOverlapScheduler();
+    this.#livenessPhase = this.#createLivenessPhase();
+  }
+
+  readonly #onUnexpectedError = (error: unknown): void => {
+    const details = error instanceof Error ? (error.stack ?? error.message) : String(error);
+    this.checker.violation ??= error instanceof Violation ? error : new Violation('UnexpectedError', details);
+  };
+
+  #createCluster(ids: readonly number[], backupTarget: MemoryTarget): Cluster {
+    const { options } = this;
+    const clockPrng = new Prng(options.seed, 'clocks');
+    const diskPrng = new Prng(options.seed, 'disks');
+    const clockRates = new Map(ids.map((id) => [id, drawClockRate(options, clockPrng)]));
+    return new Cluster({
+      ids,
+      random: new Prng(options.seed, 'replicas').next,
+      options: { ...nodeOptions(options), environment: { openBackupTarget: () => backupTarget } },
+      labelsOf: (machineId) => nodeLabels(options, machineId),
+      sessionsMax: options.sessionsMax,
+      clockRateOf: (id) => clockRates.get(id) ?? 1,
+      // The latency of a disk operation: 0.2 to 1.2 times the configured value.
+      diskMs: () => options.diskMs * (0.2 + diskPrng.next()),
+      bulkDelayMs: () =>
+        this.isHealed || options.bulkDelayMs === 0 ? 0 : diskPrng.between(0, 2 * options.bulkDelayMs),
+      observer: {
+        onActivity: (node) => this.checker.onActivity(node),
+        onRecords: (records, start, end) => this.#outcomeResolver.addRecords(records, start, end),
+        onReplicaCreated: (replica, origin) => this.checker.onReplicaCreated(replica, origin),
+        onSplit: (replica, child) => this.checker.onSplit(replica, child),
+        entriesUpTo: (group, index, term) => this.checker.entriesUpTo(group, index, term),
+        onSubmit: (replica, submission) => this.checker.onSubmit(replica, submission),
+        onRecovered: (replica, recovered) => this.checker.onRecovered(replica, recovered),
+        onStopping: (node) => this.clientNetwork.onNodeStopping(node),
+        onLog: (node, line, fields) => {
+          this.trace.log(`node ${node.id}: ${line}`);
+          this.#nextObservationAt = 0;
+          if (typeof fields.event === 'string') this.report({ ...fields, event: fields.event });
+        },
+      },
+    });
+  }
+
+  #createClientNetwork(): ClientNetwork {
+    const { options, cluster, trace } = this;
     const latencyPrng = new Prng(options.seed, 'client network');
     const latencyMs = (): number => options.clientLatencyMs * (0.5 + latencyPrng.next());
-    const { trace, cluster } = this;
-    this.clientNetwork = new ClientNetwork({
-      time,
+    return new ClientNetwork({
+      time: cluster.time,
       trace,
       nodes: () => cluster.nodes,
       checker: {
@@ -275,23 +303,11 @@ export class Simulation implements SimulationContext {
       limits: { ...DEFAULT_SERVER_LIMITS, pauseBytes: options.pauseBytes, idempotencyRetentionMs: 2 ** 50 },
       random: new Prng(options.seed, 'servers').next,
     });
-    const appliedCommands = () => [...this.#outcomeResolver.appliedCommands(this.checker.groups)];
-    this.#coordination = new CoordinationWorkload({
-      options,
-      appliedCommands,
-      trace,
-      now: () => this.now(),
-      nodes: () => this.nodes,
-      onUnexpectedError: this.#onUnexpectedError,
-    });
-    this.workloadRunner = this.#createWorkloadRunner(ids);
-    this.#loops = new ClientLoops(time, new Prng(options.seed, 'loops'), this.#onUnexpectedError);
-    const hasLostData = (node: SimulatedNode): boolean => this.faultBudget.wasEverLost(node);
-    this.#accessWorkload = new AccessWorkload({ ...this.#workloadDeps, hasLostData });
-    this.#backupWorkload = new BackupWorkload(this.#workloadDeps);
-    this.#continuousBackup = new ContinuousBackupWorkload(this.#workloadDeps, this, backupTarget);
-    this.#overlaps = this.#createOverlapScheduler();
-    this.#livenessPhase = new LivenessPhase({
+  }
+
+  #createLivenessPhase(): LivenessPhase {
+    const { options, cluster, trace } = this;
+    return new LivenessPhase({
       options,
       cluster,
       trace,
@@ -315,11 +331,6 @@ export class Simulation implements SimulationContext {
       readiness: this.#createReadinessCheck(),
     });
   }
-
-  readonly #onUnexpectedError = (error: unknown): void => {
-    const details = error instanceof Error ? (error.stack ?? error.message) : String(error);
-    this.checker.violation ??= error instanceof Violation ? error : new Violation('UnexpectedError', details);
-  };
 
   #membershipDeps(initialMachines: readonly number[]): MembershipChangerDeps {
     return {

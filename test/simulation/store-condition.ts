@@ -16,6 +16,7 @@ export class StoreCondition {
   hasDiscardedSinceDamage = false;
   #isDiscardPending = false;
 
+  /** Whether the node has noticed the damage, and has not begun to discard the store yet. */
   get isDamageKnown(): boolean {
     return this.phase === 'confirming';
   }
@@ -42,7 +43,7 @@ export class StoreCondition {
     this.#isDiscardPending = false;
   }
 
-  /** Called while the node is running. */
+  /** Updates the phase from the running node's own record of its damage. */
   observe({ reason, missing }: DamageRecord): void {
     if (this.#isDiscardPending) return;
     if (reason !== null) this.phase = this.phase === 'discarding' ? 'discarding' : 'confirming';

@@ -4,6 +4,8 @@ import type { RunResult } from './run-seed.js';
 
 /** The minimum number of cross-shard operations of each kind, over all runs. */
 const CROSS_SHARD_COUNT_MIN = 10;
+/** The minimum activity of the median run. */
+const MEDIAN_MIN = { operations: 1_000, elections: 3, faults: 10 };
 
 /**
  * Aggregates the statistics of many simulator runs, one per seed, and detects whether they did too little to be
@@ -18,7 +20,7 @@ export class Summary {
   #simulatedMs = 0;
   #realMs = 0;
   #cpuMs = 0;
-  // These four arrays have one element per run.
+  // These four arrays have one element per run, except that `#operations` omits some runs (see `add`).
   readonly #operations: number[] = [];
   readonly #elections: number[] = [];
   readonly #faults: number[] = [];
@@ -54,14 +56,15 @@ export class Summary {
     this.#faults.push(faults);
   }
 
-  /** Describes what the runs did not exercise enough. Empty if their coverage is sufficient. */
-  get coverageProblem(): string {
+  /** Describes what the runs did not exercise enough. Undefined if their coverage is sufficient. */
+  get coverageProblem(): string | undefined {
     const rare = CROSS_SHARD_KINDS.filter((kind) => (this.#crossShardCounts[kind] ?? 0) < CROSS_SHARD_COUNT_MIN);
     if (rare.length > 0) return `too few cross-shard operations of these kinds: ${rare.join(', ')}`;
     const [operations = 0, elections = 0, faults = 0] = this.#medians;
-    const enough = operations >= 1_000 && elections >= 3 && faults >= 10;
+    const enough =
+      operations >= MEDIAN_MIN.operations && elections >= MEDIAN_MIN.elections && faults >= MEDIAN_MIN.faults;
     return enough
-      ? ''
+      ? undefined
       : `too little activity: the median run has ${operations} operations, ${elections} elections and ${faults} faults`;
   }
 

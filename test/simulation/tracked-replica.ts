@@ -5,8 +5,8 @@ import { DiskImage } from './disk-image.js';
 import type { SimulatedNode } from './node.js';
 
 /**
- * The simulator's view of one replica (one node's member of a Raft group): its live Raft state, and a model of what its
- * disk should contain. This object is kept across restarts of the node.
+ * The simulator's view of one replica: its live Raft state, and a model of what its disk should contain. This object
+ * is kept across restarts of the node.
  */
 export class TrackedReplica {
   readonly node: SimulatedNode;
@@ -24,15 +24,15 @@ export class TrackedReplica {
   isRemovalDurable = false;
   readonly #id: ReplicaId;
   /**
-   * The node's `MultiRaft` (which runs all its replicas) at the time when `#runningReplica` was cached. A restart
-   * creates a new `MultiRaft`, which invalidates the cache.
+   * The node's `MultiRaft` at the time when `#runningReplica` was cached. A restart creates a new `MultiRaft`, which
+   * invalidates the cache.
    */
   #multiRaft: object | null = null;
   #runningReplica: Replica | null = null;
 
   /**
-   * @param id - The replica id, or 0 to use the node's id. It is 0 for the meta group (which stores the cluster's
-   *   metadata): there, replica ids are node ids, and a joining node has no id yet when this is constructed.
+   * @param id - The replica id, or 0 to use the node's id. It is 0 for the meta group: there, replica ids are node
+   *   ids, and a joining node has no id yet when this is constructed.
    */
   constructor(node: SimulatedNode, group: number, id: ReplicaId) {
     this.node = node;

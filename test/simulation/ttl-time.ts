@@ -11,18 +11,22 @@ import { Violation } from './invariant-checker.js';
 import type { AppliedCommand } from './outcome-resolver.js';
 import type { WallClock } from './wall-clock.js';
 
-/** The tolerance of the nodes, and as much again for rounding. */
+/** The error that the checks allow: the nodes' tolerance for clock differences, and as much again for rounding. */
 const SLACK_MS = 2 * CLOCK_TOLERANCE_MS;
 /** Stands for the uncertainty of a no-op entry that has no upper bound. It is longer than any run. */
 const UNKNOWN_MS = 1e9;
 /** With more drift, a node's monotonic clock cannot stand in for its wrong wall clock. */
 const DRIFT_MAX = 0.001;
 
+/**
+ * A shard's clock state after its latest no-op entry. Each no-op entry has a lower and an upper bound of the Unix time.
+ * Their difference is the entry's uncertainty.
+ */
 export interface ShardClocks {
   readonly downtime: number;
   /** The upper bound of the Unix time, minus log time. */
   readonly unixOffset: number;
-  /** The sum of the differences between the upper and lower bounds of all no-op entries so far. */
+  /** The sum of the uncertainties of all no-op entries so far. */
   readonly totalUncertainty: number;
   readonly lastUncertainty: number;
 }
@@ -34,7 +38,10 @@ export const INITIAL_CLOCKS: ShardClocks = {
   lastUncertainty: 0,
 };
 
-/** The record has its log time at byte 32. Its payload is a cluster id, and the earliest and the latest Unix time. */
+/**
+ * Applies a no-op entry to the model. The record has its log time at byte 32. Its payload is a 16-byte cluster id, and
+ * the earliest and the latest Unix time, each 0 if unknown.
+ */
 export function clocksAfterNoop(clocks: ShardClocks, record: Uint8Array): ShardClocks {
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
   const u64 = (offset: number): number => Number(view.getBigUint64(offset, true));
@@ -55,7 +62,7 @@ export interface TimedWrite {
   readonly revision: number;
   readonly calledAt: number;
   readonly returnedAt: number;
-  /** The numbers of jumps of monotonic clocks so far. */
+  /** How many jumps of monotonic clocks had been injected at `calledAt`, and at `returnedAt`. */
   readonly jumpsBeforeCall: number;
   readonly jumpsBeforeReturn: number;
 }
@@ -69,7 +76,8 @@ export function checkTtlTime(
   drift: number,
   wallClocks: readonly WallClock[],
 ): void {
-  // Nothing is promised if a group's only clock is wrong, or if both clocks of one node may be.
+  // eraft makes no guarantee if the only voter of a group has a wrong wall clock, or if a node with a wrong wall clock
+  // may also have an unreliable monotonic clock, because of drift or a jump.
   const hasWrongClock = wallClocks.some(({ wasWrong }) => wasWrong);
   if (wallClocks.some(({ wasTrustedWhileWrong }) => wasTrustedWhileWrong) || (hasWrongClock && drift > DRIFT_MAX))
     return;
@@ -86,16 +94,16 @@ export function checkTtlTime(
 }
 
 function checkInterval(first: LoggedWrite, second: LoggedWrite, drift: number): void {
-  const counted = second.time - first.time;
+  const elapsedTtlMs = second.time - first.time;
   const describe = (real: string): string =>
-    `${counted} ms were counted between revisions ${first.revision} and ${second.revision} of ${first.key}, but ${real} ms passed`;
+    `${elapsedTtlMs} ms were counted between revisions ${first.revision} and ${second.revision} of ${first.key}, but ${real} ms passed`;
   const longest = second.returnedAt - first.calledAt;
-  if (first.jumpsBeforeCall === second.jumpsBeforeReturn && counted > longest * (1 + drift) + SLACK_MS)
+  if (first.jumpsBeforeCall === second.jumpsBeforeReturn && elapsedTtlMs > longest * (1 + drift) + SLACK_MS)
     throw new Violation('NoEarlyExpiry', describe(`at most ${longest.toFixed(0)}`));
   const shortest = second.calledAt - first.returnedAt;
   const uncertainty = second.clocks.totalUncertainty - first.clocks.totalUncertainty + first.clocks.lastUncertainty;
   // Time that a fast monotonic clock has gained earlier is deducted from the next downtime.
   const gained = drift * first.returnedAt;
-  if (second.jumpsBeforeReturn === 0 && counted < shortest - uncertainty - gained - SLACK_MS)
+  if (second.jumpsBeforeReturn === 0 && elapsedTtlMs < shortest - uncertainty - gained - SLACK_MS)
     throw new Violation('NoLateExpiry', describe(`at least ${shortest.toFixed(0)}`));
 }

@@ -112,10 +112,7 @@ export class WorkloadRunner {
     this.startCallers();
   }
 
-  /**
-   * Starts the callers of all clients. Each caller's state, the highest revision (write number) that it has seen,
-   * starts at 0.
-   */
+  /** Starts the callers of all clients. The highest revision that each caller has seen starts at 0. */
   startCallers(): void {
     this.stopped = false;
     for (const client of this.#clients) {

@@ -1,5 +1,5 @@
-// Generates client requests: operations of every kind on a few keys. Every written value is unique. A revision is the
-// number that the store assigns to a write. `~` sorts after all digits, so ranges use it as an upper bound.
+// Generates client requests: operations of every kind on a few keys. Every written value is unique.
+// `~` sorts after all digits, so ranges use it as an upper bound.
 import type { EraftError } from '../../ts/base/errors.js';
 import type { KeyValue, Operation, ScanOptions } from '../../ts/client/key-value.js';
 import type { Prng } from '../../ts/simulation/prng.js';

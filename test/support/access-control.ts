@@ -111,13 +111,13 @@ export function authNodeTest(
         return http(port, path, { method, body, headers: bearerHeader(token) });
       },
       async syncListeners() {
-        // Every thread answers for the metrics.
+        // The response has to wait for the metrics of every listener thread.
         if (LISTENER_THREADS > 0) await node.httpRequest(ROOT_TOKEN, 'GET /metrics');
       },
       async advanceClock(ms) {
         now += ms;
         if (LISTENER_THREADS === 0) return;
-        // The threads get the time with the node's next state.
+        // The node sends its state, which includes the time, to the listener threads at this interval.
         await delay(STATE_INTERVAL_MS);
         await node.syncListeners();
       },

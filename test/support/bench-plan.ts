@@ -33,6 +33,7 @@ export const PLAN: BenchPlan = {
   seed: 1,
 };
 
+/** Thresholds that allow no errors, and set no other limit. */
 export const NO_ERRORS = { errors: { unit: 'count', value: 0 }, throughput: undefined, latencies: [] } as const;
 
 /** Returns the result of one second of puts. Each element of `outcomes` is a latency in milliseconds, or an error code. */
@@ -50,6 +51,6 @@ export async function resultOf(outcomes: readonly (number | string)[], notStarte
   const measured = await measureSource(source, { callers: 1, seconds: 0 });
   const measurement = { ...measured, seconds: 1, perSecond: measured.operations, utilization: 0.5 };
   const cluster = { versions: ['1.2.3'], nodes: [{ id: 1, address: 'node:1' }], shards: 1 };
-  const thresholds = judge(measurement, 0, NO_ERRORS);
+  const thresholds = judge(measurement, /* rate */ 0, NO_ERRORS);
   return { ...measurement, plan: PLAN, cluster, servers: { nodes: [] }, misses: 0, thresholds };
 }

@@ -21,8 +21,8 @@ export interface RunOptions {
 }
 
 /**
- * Returns the environment of the test run plus `extra`, without the `ERAFT_*` variables that the CLI would read as
- * options. Nodes skip their drain period.
+ * Returns the environment of the test run plus `extra`, without the `ERAFT_*` variables, which the CLI would read as
+ * options. The three that select how the whole test run behaves are kept. Nodes skip their drain period.
  */
 export function cleanEnvironment(extra: Readonly<Record<string, string>> = {}): NodeJS.ProcessEnv {
   const inherited = Object.entries(process.env).filter(

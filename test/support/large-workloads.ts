@@ -8,6 +8,7 @@ import { HOST } from './redis.js';
 /** Splitting at these keys puts the keys of most workloads into several shards. */
 export const LARGE_WORKLOAD_SPLITS = ['bull:q', 'cache:2', 'm', 'rq:q'];
 
+/** Slightly less than 1 MiB, so that eight values and their framing fit in 8 MiB. */
 const MEGABYTE = 'x'.repeat(1_040_000);
 const times = <T>(length: number, create: (i: number) => T): T[] => Array.from({ length }, (_, i) => create(i));
 const members = (count: number): string[] => times(count, (i) => `member-${i}`.padEnd(36, '.'));

@@ -36,7 +36,7 @@ export class LinkProxy {
 
   /**
    * Acts like a firewall that drops packets: open connections stay open, but neither data nor a close gets through. New
-   * connections are rejected.
+   * connections are rejected. Do not combine this with `delay`: delayed connections would keep forwarding data.
    */
   blackhole(): void {
     this.#isPartitioned = true;

@@ -60,7 +60,7 @@ export function corruptMemoryDisk(name: string, seed: number): string | undefine
   return callNative(() => loadAddon().Engine.corruptMemoryDisk(name, seed)) ?? undefined;
 }
 
-/** Where a corrupt file is met: when the store is opened, by a compaction, or by any read of keys with a prefix. */
+/** When a corrupt file is noticed: when the store is opened, by a compaction, or by any read of keys with a prefix. */
 export type StoreDamage = 'manifest' | 'compaction' | { readonly prefix: string };
 
 /** Makes the store on an in-memory disk behave as if a file were corrupt. Undefined undoes that. */

@@ -1,5 +1,4 @@
-// Builds a fake next version of eraft for upgrade tests: the current build with one more feature level. A feature level
-// is like etcd's cluster version: the cluster raises it once all nodes support the new one.
+// Builds a fake next version of eraft for upgrade tests: the current build with one more feature level.
 import { cpSync, mkdirSync, renameSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';

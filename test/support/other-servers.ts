@@ -6,6 +6,7 @@ import { Redis } from 'ioredis';
 import { eventually } from './eventually.js';
 import { freePort } from './ports.js';
 
+/** Starts `program`, and waits until it accepts connections on `port`. Returns a function that kills it. */
 export async function startServer(
   program: string,
   args: string[],

@@ -141,10 +141,7 @@ export class ProcessCluster {
     while (!node.log.includes(text)) await once(node.output, 'log');
   }
 
-  /**
-   * Resolves when every node has learned the `directoryId` of every peer. This is a random id in the peer's data
-   * directory, with which a node detects that the directory was wiped or swapped.
-   */
+  /** Resolves when every node has learned the directory id of every peer. */
   async waitForMembership(): Promise<void> {
     for (;;) {
       const statuses = await Promise.all(this.#nodes.map((node) => fetchOwnStatus(node)));

@@ -35,6 +35,7 @@ function operandsOf({ operands = [] }: CommandResultFields): [bigint, bigint] {
 /** Returns the result of a transaction whose operations have these results. */
 export function committed(operations: readonly CommandResultFields[]): CommandResultFields {
   const encoded = operations.map((operation) => {
+    // Each operation's result is its tag (u8) and its first operand (i64).
     const bytes = Buffer.alloc(9, tagOf(operation));
     bytes.writeBigInt64LE(operandsOf(operation)[0], 1);
     return bytes;

@@ -1,7 +1,7 @@
 // Drives the storage engine (the Rust WAL and RocksDB state machine) directly, without Raft.
 //
-// A record is one encoded log entry: a header, followed by client batches of commands. The engine works on its own
-// threads, so the driver submits work, waits for progress and then takes the output from a queue.
+// The engine works on its own threads, so the driver submits work, waits for progress and then takes the output from a
+// queue.
 
 import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -58,7 +58,7 @@ export function putBatch(entries: Readonly<Record<string, string>>): Uint8Array 
   return encodeBatch(commands);
 }
 
-/** Encodes a `CommandBatch` with one command. The meaning of `number` depends on `kind`. */
+/** Encodes a `CommandBatch` with one command. The arguments are those of `createCommand`. */
 export function commandBatch<Kind extends CommandKind>(...command: Parameters<typeof createCommand<Kind>>): Uint8Array {
   const commands = new CommandBuffer();
   commands.add(createCommand(...command));
@@ -298,11 +298,7 @@ export class StorageDriver {
   }
 }
 
-/**
- * Encodes the body of a forward scan over all keys.
- *
- * @param snapshot - 0 to read the current state, 1 to open a read snapshot, or the id of an open one.
- */
+/** Encodes the body of a forward scan over all keys. */
 export function fullScanRequest(limit: number, snapshot: ScanSnapshot): Uint8Array {
   const request = {
     linearizable: true,

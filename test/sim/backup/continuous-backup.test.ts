@@ -6,6 +6,9 @@ import { survey } from '../../support/backup-location.js';
 import { MemoryTarget } from '../../support/memory-target.js';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 
+/** The interval between restore points, plus a second. */
+const AGE_MS_MAX = { oneShard: 6_000, manyShards: 21_000 };
+
 function openCluster(openBackupTarget: (location: string) => MemoryTarget, splits = ''): Promise<ShardedHarness> {
   return ShardedHarness.open({ seed: 1, nodes: 3, splits, options: { environment: { openBackupTarget } } });
 }
@@ -21,14 +24,14 @@ test('one chain continues through a leader change, a restart and a split, until 
   await harness.runFor(6_000);
   await harness.crash(harness.sim.leader());
   await harness.runFor(12_000);
-  assert.ok(Number((await statusOf(harness))?.ageMs) < 6_000);
+  assert.ok(Number((await statusOf(harness))?.ageMs) < AGE_MS_MAX.oneShard);
   await harness.crash(1, 2, 3);
   await harness.start(1, 2, 3);
   await harness.runUntilDone(harness.cluster.split('5'));
   await harness.runFor(25_000);
   const status = await statusOf(harness);
   assert.deepEqual([status?.problem, status?.gaps], [undefined, []]);
-  assert.ok(Number(status?.ageMs) < 21_000);
+  assert.ok(Number(status?.ageMs) < AGE_MS_MAX.manyShards);
   assert.equal((await survey(target)).index.chains.length, 1);
   await harness.runUntilDone(harness.cluster.setBackup(null));
   const objectCount = target.objects.size;
@@ -111,7 +114,7 @@ for (const splits of ['', '5'])
       await harness.runUntilDone<unknown>(change());
       await harness.runFor(45_000);
       const { ageMs = Number.NaN, gaps, otherHistories } = (await statusOf(harness)) ?? assert.fail();
-      assert.deepEqual([ageMs < 21_000, gaps, otherHistories], [true, [], []], name);
+      assert.deepEqual([ageMs < AGE_MS_MAX.manyShards, gaps, otherHistories], [true, [], []], name);
       assert.equal(target.objects.size - before, ['none', 'a leader change'].includes(name) ? 0 : 1, name);
     }
   });
@@ -190,7 +193,7 @@ for (const termMs of [2_000, 7_000])
     await harness.runFor(2_000);
     const [status, { index }] = [await statusOf(harness), await survey(target)];
     assert.deepEqual([begun.length, index.chains.length, index.defects, status?.problem], [1, 1, [], undefined]);
-    assert.ok(Number(status?.ageMs) < 6_000);
+    assert.ok(Number(status?.ageMs) < AGE_MS_MAX.oneShard);
     assert.ok(Number(index.chains[0]?.pointCount) > 35_000 / termMs, 'points are made during the upload');
   });
 

@@ -37,6 +37,10 @@ const STORAGE = { segmentBytes: 256 * KiB, tailBytes: 64 * KiB, cacheBytes: 1 * 
 const LONG_TTL_MS = 3_600_000;
 /** The first byte of a row's key. */
 const [GROUP, DATA, TIMER, PAGE] = ['\x02', '\x03', '\x04', '\x06'];
+/** The key prefixes of a group's sessions, its idempotency table, the entries of that table, and its users. */
+const [SESSION, IDEMPOTENCY, IDEMPOTENCY_ENTRY, USERS] = [`${GROUP}h`, `${GROUP}i`, `${GROUP}ie`, `${GROUP}users`];
+/** The first byte of a data row's value, in hexadecimal, if the key has a TTL. */
+const VERSION_WITH_TTL = '02';
 
 async function collect(stream: ByteStream): Promise<Buffer> {
   const pieces = [];
@@ -48,6 +52,7 @@ async function collect(stream: ByteStream): Promise<Buffer> {
 class Chain {
   readonly fulls: string[] = [];
   readonly increments: string[] = [];
+  /** The change log positions of the last restore point. */
   positions = '';
   readonly #harness: ShardedHarness;
   readonly #path: string;
@@ -57,6 +62,7 @@ class Chain {
     this.#path = path;
   }
 
+  /** Makes a restore point through `node`, and returns its time. */
   async addPoint(node = 1): Promise<number> {
     const harness = this.#harness;
     const capture = await harness.runUntilDone(
@@ -68,7 +74,7 @@ class Chain {
       return file;
     };
     try {
-      if (this.positions !== '') this.increments.push(await save('changes', capture.streamChanges(this.positions)));
+      if (this.fulls.length > 0) this.increments.push(await save('changes', capture.streamChanges(this.positions)));
       this.fulls.push(await save('full', capture.streamFull()));
       this.positions = capture.positions;
       return capture.timeMs;
@@ -77,14 +83,14 @@ class Chain {
     }
   }
 
-  /** Returns the rows that the chain between two points restores. */
+  /** Asserts that the chain between two points restores the rows of the full backup at `to`, and returns them. */
   async assertEqualsFull(from: number, to: number): Promise<Map<string, string>> {
     const increments = this.increments.slice(from, to);
     const rows = await restoredRows(this.fulls[from] ?? '', { increments });
     assert.deepEqual(comparable(rows), comparable(await restoredRows(this.fulls[to] ?? '')));
     for (const [key, value] of rows) {
-      assert.ok(!key.startsWith(`${GROUP}h`), 'a session has survived');
-      const hasTtl = key.startsWith(DATA) && value[1] === '2';
+      assert.ok(!key.startsWith(SESSION), 'a session has survived');
+      const hasTtl = key.startsWith(DATA) && value.startsWith(VERSION_WITH_TTL);
       assert.ok(!hasTtl || rows.has(TIMER + key.slice(1)), `${key} has no timer`);
     }
     return rows;
@@ -92,9 +98,7 @@ class Chain {
 }
 
 function comparable(rows: Map<string, string>): [string, string][] {
-  return [...rows].filter(([key]) =>
-    [DATA, PAGE, `${GROUP}i`, `${GROUP}users`].some((prefix) => key.startsWith(prefix)),
-  );
+  return [...rows].filter(([key]) => [DATA, PAGE, IDEMPOTENCY, USERS].some((prefix) => key.startsWith(prefix)));
 }
 
 function restore(full: string, dir: string, options: RestoreChainOptions): Promise<void> {
@@ -207,6 +211,7 @@ test('a chain has the committed writes to keys that are still locked', () =>
     await harness.runUntilDone(kv.get('1')); // Loads the shard map.
     await chain.addPoint();
     const value = 'x'.repeat(700_000);
+    // Drops the resolve step, which carries only the participant's own writes, so that its keys stay locked.
     harness.sim.hub.faultModel = (_from, to, frame) => {
       const bytes = Buffer.from(frame);
       const isResolve = to === 1 && bytes.includes(value.slice(0, 999)) && !bytes.includes('on node 3');
@@ -247,8 +252,8 @@ test('a chain follows expiry, lock renewals, idempotency keys and users', () =>
     const rows = await chain.assertEqualsFull(0, 4);
     const has = (found: Map<string, string>) => ['brief', 'count', 'lock'].filter((key) => found.has(DATA + key));
     assert.deepEqual(has(rows), ['count', 'lock']);
-    assert.ok(rows.has(`${GROUP}users`));
-    assert.equal([...rows.keys()].filter((key) => key.startsWith(`${GROUP}ie`)).length, 2);
+    assert.ok(rows.has(USERS));
+    assert.equal([...rows.keys()].filter((key) => key.startsWith(IDEMPOTENCY_ENTRY)).length, 2);
     assert.deepEqual(has(await restoredRows(chain.fulls[0] ?? '', { increments: chain.increments, dropLocks: true })), [
       'count',
     ]);
@@ -313,7 +318,8 @@ test('captures keep a change log recording, and a longer pause is reported as lo
     await using harness = await ShardedHarness.open({ seed: 4406, nodes: 1, splits: '' });
     const chain = new Chain(harness, join(root, 'chain'));
     const backupSource = (harness.sim.kvNode(1).service.backups as Backups).source;
-    // Log time advances by at most a minute per entry.
+    // A change log records for ten minutes after a capture. Log time advances by at most a minute per entry, so this
+    // writes once a minute. With its key and header, each change has 1,000 bytes.
     const backlogAfterWriting = async (minutes: number): Promise<number> => {
       await chain.addPoint();
       for (let i = 0; i < minutes; i++) {

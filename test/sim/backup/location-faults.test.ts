@@ -1,5 +1,5 @@
 // Damages, deletes, duplicates and delays the files of a backup location at random, changes the leader, and adds copies
-// of the cluster as further writers. Once the checks have had their time, all that a status offers must be restorable.
+// of the cluster as further writers. After the periodic checks, every range in the status must be restorable.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { paddingBytes } from '../../../ts/backup/target/object-format.js';
@@ -41,6 +41,7 @@ class Run {
     if (names.length === 0) return;
     const name = this.pick(names);
     const bytes = edit(objects.get(name) ?? assert.fail(), name);
+    // Damage to an older chain is found only by a wrong file size, so an edit with a valid size is skipped there.
     if (bytes === undefined) objects.delete(name);
     else if (isLive || paddingBytes({ name, bytes: bytes.length }) !== 0) objects.set(name, bytes);
   }
@@ -65,7 +66,7 @@ class Run {
 const FAULTS: Record<string, (run: Run) => unknown> = {
   deletion: (run) => run.change(() => undefined),
   truncation: (run) => run.change((bytes) => bytes.subarray(0, run.below(bytes.length))),
-  'changed contents': (run) => run.change((bytes) => bytes.toReversed(), true),
+  'changed contents': (run) => run.change((bytes) => bytes.toReversed(), /* isLive */ true),
   'a duplicate in place of another file': (run) =>
     run.change((bytes) => run.world.target.objects.get(run.pick(run.world.files())) ?? bytes),
   'a duplicate under another name': (run) =>

@@ -166,7 +166,8 @@ test('the loss of the last file of the previous chain is reported as damage', as
   const { world, cluster, target, runFor } = await startSchedule({ fullEveryMs: MINUTE_MS });
   await runFor(1.5 * MINUTE_MS);
   const files = world.files();
-  // The file before a full backup is the incremental backup of the same point.
+  // The file before a full backup is the incremental backup of the same point. The file before that one has the last
+  // point that only the previous chain can restore.
   target.objects.delete(files[files.findLastIndex((name) => name.endsWith('.full')) - 2] ?? '');
   cluster.start();
   await runFor(1_000);
@@ -346,11 +347,14 @@ test('a restore goes around a full backup that cannot be read, and an outage of 
 test('a requested point is confirmed only when it can be restored, and fails if the target cannot be listed', async () => {
   const { world, cluster, target, runFor } = await startSchedule();
   target.objects.delete(world.files()[0] ?? '');
-  const restored = cluster.requests.getOrCreate(1, false).outcome.then(() => world.restore());
+  const restored = cluster.requests.getOrCreate(1, /* isFull */ false).outcome.then(() => world.restore());
   await runFor(1_000);
   assert.equal((await restored).state, cluster.state);
   target.intercept = (operation) => assert.notEqual(operation, 'list');
-  const outcomes = [cluster.requests.getOrCreate(2, false).outcome, cluster.requests.getOrCreate(3, true).outcome];
+  const outcomes = [
+    cluster.requests.getOrCreate(2, /* isFull */ false).outcome,
+    cluster.requests.getOrCreate(3, /* isFull */ true).outcome,
+  ];
   await runFor(5_000);
   assert.deepEqual(
     (await Promise.all(outcomes)).map(({ state }) => state),

@@ -33,6 +33,7 @@ async function countPages(harness: ShardedHarness): Promise<Record<string, numbe
   const file = await harness.runUntilDone(buffer(harness.sim.kvNode(1).service.backup(() => true)));
   const counts: Record<string, number> = {};
   for (const row of readSnapshotRows(file).keys()) {
+    // A page's row key is the kind, the client's key with a 1 after each zero byte, two zero bytes and a u64 number.
     const key = row.slice(1, -10).replaceAll('\0\x01', '\0');
     if (row.startsWith(PAGE_KIND)) counts[key] = (counts[key] ?? 0) + 1;
   }

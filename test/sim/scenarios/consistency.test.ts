@@ -1,4 +1,6 @@
 // Consistency checks. `alter` changes the value 'b' of a key to 'c' on one replica, without a log entry.
+//
+// A check stores its *verdict* in the group's configuration. The verdict *marks* the replicas that have diverged.
 import assert from 'node:assert/strict';
 import { mock, test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
@@ -120,6 +122,7 @@ test('a diverged follower is reported, serves nothing even after a restart, and 
     { linearizable: false, minRevision: 0 },
     1_000,
   );
+  // The kind 'other' is a reply that is not an error: node 3 has forwarded the request instead of reading its replica.
   for (const frame of [watchFrame, scanFrame])
     assert.equal(errorCodeOrKind(frames.call(3, Buffer.from(frame))), 'other');
   assert.equal(reads.count, 0);
@@ -414,7 +417,7 @@ test('a node that is down makes the check incomplete, and is not marked', async 
   assert.deepEqual(await consistencyStatus(harness), {
     checkedAtMs: null,
     ageMs: null,
-    intervalMs: 604_800_000,
+    intervalMs: 7 * 24 * 3_600_000,
     mismatches: [],
   });
 });
@@ -496,6 +499,7 @@ test('no vote moves during a dispute, and a replica that is marked during one is
   await harness.runFor(4_000);
   assert.deepEqual(replicaOf(harness, 1).inspect().raft.conf.voters, [1, 2, 3]);
 
+  // The doctor gets a modified status, in which the disputed shard also has a marked replica.
   const mismatches = [{ shard: 1, isDisputed: true, diverged: [2] }];
   const consistency = { ...(await consistencyStatus(harness)), mismatches };
   const { findings } = diagnose({ ...(await harness.runUntilDone(client.status())), consistency });

@@ -117,6 +117,7 @@ for (const [nodes, splits] of [
         assert.equal(await run(kv.get('a')), undefined);
         await refill();
       });
+    // Removing a user, splitting a shard, and renewing and releasing a lock also work on full disks.
     await run(client.users.remove('eve'));
     await run(harness.cluster.split('t', { force: true }));
     await harness.runFor(5_000);
@@ -166,14 +167,15 @@ test('refused values stay out of the log, and a retry after a lost response is s
   const leader = sim.waitForLeader();
   const counters = () => sim.kvNode(leader).metrics();
   const before = counters().proposedBytes;
-  // The previous value makes the results too large for the session to store them otherwise.
+  // A session discards results as large as this previous value, and a retry then assumes that the put has succeeded.
+  // It must therefore keep the results of a batch that contains a refusal.
   const writes = Promise.all([
     assert.rejects(kv.put('k', 'x'.repeat(MiB)), DISK_FULL),
     kv.delete('large', { previous: true }),
   ]);
   await harness.runUntil(() => counters().proposedBytes > before, 'the proposal');
   assert.ok(counters().proposedBytes - before < 1_000);
-  harness.resetConnections(1);
+  harness.resetConnections(/* clientNumber */ 1);
   await setSpace(harness, sim.ids, undefined);
   await harness.runUntilDone(writes);
   assert.equal(await harness.runUntilDone(kv.get('k')), undefined);
@@ -268,7 +270,8 @@ for (const proposer of [1, 2])
     await setSpace(harness, [2, 3], { ...reserveOf(32 * KiB, 8 * KiB), isReserveLow: true });
     await assert.rejects(harness.runUntilDone(runtime.propose('x', { useReserve: true })), DISK_FULL);
     await harness.runUntilDone(runtime.snapshot());
-    assert.deepEqual([await storedKeys('j\0'), await storedKeys('c')], [1, 1]);
+    const [batchPrefix, chunkPrefix] = ['j\0', 'c'];
+    assert.deepEqual([await storedKeys(batchPrefix), await storedKeys(chunkPrefix)], [1, 1]);
     assert.deepEqual(await harness.runUntilDone(runtime.query(null)), ['kept']);
   });
 

@@ -48,8 +48,7 @@ for (const seed of seeds(3201)) {
 }
 
 test('Speed3A: 1,000 sequential appends take less than 5 ms each, so they do not wait for a tick', async () => {
-  // The argument is the seed.
-  await appendSequentially(3001);
+  await appendSequentially(/* seed */ 3001);
 });
 
 for (const seed of seeds(3011, 3012, 3013)) {
@@ -115,7 +114,7 @@ test('OnePartition3A: during a partition only the majority serves requests, and 
   harness.verify();
 });
 
-test('a leader that was paused while a new leader was elected does not serve a stale read', async () => {
+test('a leader that was paused while a new leader was elected does not return an outdated value', async () => {
   await using harness = await RaftHarness.open({ seed: 3031, replicas: 3 });
   const clerk = new Clerk(harness);
   clerk.call({ op: 'put', key: '1', value: 'before' });

@@ -26,6 +26,8 @@ import { pauseApply } from '../../support/simulated/shards.js';
 
 /** After a split at '5', this shard has key 2. */
 const SHARD = 2;
+/** The shard of the keys from '5' on. */
+const OTHER_SHARD = 3;
 const FORCE = { force: true, timeoutMs: 60_000 };
 
 const hasData = ({ sim }: ShardedHarness, node: number, group = SHARD) =>
@@ -60,8 +62,8 @@ const SHRINKS: Record<string, [splits: string, (harness: ShardedHarness) => Prom
   ],
 };
 
-/** The ways in which the leader can miss the damage of node 3. Each runs while the operation is pending. */
-const SILENCES: Record<string, (harness: ShardedHarness) => Promise<void>> = {
+/** What node 3 does while the operation is pending. In all but the first case, the leader can miss its damage. */
+const REBUILDING_NODE_BEHAVIOURS: Record<string, (harness: ShardedHarness) => Promise<void>> = {
   'reports its damage': (harness) => harness.runFor(LONG_WAIT_MS),
   async 'has its notices lost'(harness) {
     using _ = holdMessages(({ type }) => type === 'damageNotice');
@@ -82,15 +84,15 @@ const SILENCES: Record<string, (harness: ShardedHarness) => Promise<void>> = {
 };
 
 for (const [name, [splits, shrink]] of Object.entries(SHRINKS))
-  for (const [silence, stayWithoutData] of Object.entries(SILENCES))
-    test(`${name} keeps an intact member while a node that is being rebuilt ${silence}`, async () => {
+  for (const [behaviour, runBehaviour] of Object.entries(REBUILDING_NODE_BEHAVIOURS))
+    test(`${name} keeps an intact member while a node that is being rebuilt ${behaviour}`, async () => {
       await using harness = await open(7901, { splits });
       const group = groupOfKey2(harness.sim);
       const failures = [1, 2].map((id) => failSnapshots(harness, id));
       damageAndRead(harness, 3);
       await harness.runUntil(() => discardsOf(harness, 3) === 1, 'the discard', REPAIR_TIMEOUT_MS);
       shrink(harness).catch(() => undefined);
-      await stayWithoutData(harness);
+      await runBehaviour(harness);
       const replicas = [1, 2].flatMap((id) => harness.sim.node(id).multiRaft?.find(group ?? 0) ?? []);
       assert.ok(replicas.some(({ conf, replicaId }) => conf.members.has(replicaId)));
       for (const failure of failures) failure.restore();
@@ -140,7 +142,7 @@ test('the scrub of a learner does not replace that of the only remaining voter',
 test('the meta group and a shard can shrink to the same voter at once, although its scrubs are slow', async (t) => {
   await using harness = await open(7918, { splits: '5' });
   await harness.addNode();
-  for (const shard of [SHARD, 3]) await harness.runUntilDone(harness.cluster.move(shard, [3, 4], FORCE));
+  for (const shard of [SHARD, OTHER_SHARD]) await harness.runUntilDone(harness.cluster.move(shard, [3, 4], FORCE));
   // Node 4 lags in the meta group, and so does not take over a vote.
   t.mock.method(RaftNode.prototype, 'isCaughtUp', (id: number) => id !== 4);
   await harness.runUntilDone(removeNodes(harness, 2));
@@ -258,7 +260,7 @@ test('a node is not removed from the cluster on the basis of a shard map that ha
   await using harness = await open(7912, { splits: '5' });
   const { sim, cluster } = harness;
   for (const _ of [4, 5, 6]) await harness.addNode();
-  await harness.runUntilDone(cluster.move(3, [1, 2, 3], FORCE));
+  await harness.runUntilDone(cluster.move(OTHER_SHARD, [1, 2, 3], FORCE));
   await harness.runUntilDone(cluster.move(SHARD, [3, 4, 6], FORCE));
   await harness.runUntilDone(cluster.lead(4, { shard: SHARD }));
   await harness.runFor(2_000);
@@ -281,7 +283,7 @@ async function openWithSpareNode5(seed: number): Promise<ShardedHarness> {
   const harness = await open(seed, { splits: '5' });
   const { cluster } = harness;
   for (const _ of [4, 5]) await harness.addNode();
-  await harness.runUntilDone(cluster.move(3, [1, 2, 3], FORCE));
+  await harness.runUntilDone(cluster.move(OTHER_SHARD, [1, 2, 3], FORCE));
   await harness.runUntilDone(cluster.move(SHARD, [1, 4], FORCE));
   await harness.runUntilDone(cluster.lead(4, { shard: SHARD }));
   await harness.runUntilDone(cluster.lead(1));
@@ -321,7 +323,7 @@ test('a delayed move does not give a shard to a node whose removal is waiting fo
 
 test('a shard that has lost a voter promotes no learner unless the meta group asks for it', async () => {
   await using harness = await open(7933, { splits: '5' });
-  const leader = replicaOf(harness, 1, 2);
+  const leader = replicaOf(harness, 1, SHARD);
   for (const { multiRaft } of harness.sim.nodes)
     mock.method(multiRaft ?? assert.fail(), 'sendPlacementCommand', () => {});
   for (const change of [{ type: 'drop', replica: 3 } as const, { type: 'place', nodes: [1, 2, 3] } as const]) {
@@ -349,12 +351,13 @@ test('a retained replica is deleted if its own node has the only copy of a shard
   await harness.crash(3);
   await harness.runUntilDone(cluster.move(SHARD, [1, 2], FORCE));
   await harness.runUntilDone(cluster.split('2', FORCE));
+  const child = 4;
   assert.notEqual(sim.node(3).injectBitRot(1), '');
   {
     using _ = holdMessages(({ type }, to) => type === 'replicaRemoved' && to === 3);
     await harness.start(3);
-    await harness.runUntilDone(cluster.move(4, [3], FORCE));
-    await harness.runUntil(() => !hasData(harness, 1, 4) && !hasData(harness, 2, 4), 'the move');
+    await harness.runUntilDone(cluster.move(child, [3], FORCE));
+    await harness.runUntil(() => !hasData(harness, 1, child) && !hasData(harness, 2, child), 'the move');
     assert.ok(hasData(harness, 3));
   }
   await harness.runUntil(() => !hasData(harness, 3), 'the deletion', REPAIR_TIMEOUT_MS);
@@ -399,7 +402,7 @@ test('a dead node is removed, and its shards move, without a scrub', async () =>
   for (const scrub of scrubs) assert.equal(scrub.callCount(), 0);
 });
 
-function cut({ sim }: ShardedHarness, a: number, b: number): void {
+function cutLink({ sim }: ShardedHarness, a: number, b: number): void {
   sim.hub.partitionOneWay(a, b);
   sim.hub.partitionOneWay(b, a);
 }
@@ -409,7 +412,7 @@ async function openWithCopyOfNode6(seed: number): Promise<ShardedHarness> {
   const harness = await open(seed, { splits: '5' });
   const { sim, cluster } = harness;
   await harness.runUntilDone(cluster.move(SHARD, [1, 2, 3], FORCE));
-  await harness.runUntilDone(cluster.move(3, [1, 2, 3], FORCE));
+  await harness.runUntilDone(cluster.move(OTHER_SHARD, [1, 2, 3], FORCE));
   for (const _ of [4, 5, 6]) await harness.addNode();
   await harness.runUntilDone(cluster.move(SHARD, [3, 4, 5], FORCE));
   await harness.runUntilDone(cluster.lead(4, { shard: SHARD }));
@@ -439,11 +442,11 @@ test('a paused former leader does not recreate a promoted learner on a node that
     await harness.runUntil(() => former.conf.members.size === 4, 'the learner');
     await harness.runFor(300);
     sim.node(4).clock?.pause();
-    for (const id of [3, 5]) cut(harness, 4, id);
+    for (const id of [3, 5]) cutLink(harness, 4, id);
   }
   await harness.runUntilDone(cluster.move(SHARD, [3, 5, 6], FORCE));
   await harness.runUntilDone(cluster.lead(5, { shard: SHARD }));
-  cut(harness, 3, 5);
+  cutLink(harness, 3, 5);
   await harness.runUntilDone(harness.textKv.put('2', 'acknowledged'));
   await rollBackNode6(harness);
   sim.node(4).resume();
@@ -464,7 +467,7 @@ test('an outgoing voter that was rolled back is not recreated while its removal 
   const leader = replicaOf(harness, 4, SHARD);
   const outgoing = replicaOf(harness, 6, SHARD).replicaId;
   const isRemovalProposed = () => !leader.latestConf.includes(outgoing);
-  for (const id of [3, 4]) cut(harness, 5, id);
+  for (const id of [3, 4]) cutLink(harness, 5, id);
   await harness.runUntilDone(harness.textKv.put('2', 'acknowledged'));
   cluster.move(SHARD, [3, 4, 5], FORCE).catch(() => undefined);
   await harness.runUntil(() => sim.node(3).multiRaft?.find(SHARD) !== undefined, 'the learner');

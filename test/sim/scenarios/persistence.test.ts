@@ -95,12 +95,12 @@ for (const seed of seeds(2301, 2302)) {
       await using harness = await RaftHarness.open({ seed, replicas: 5, options: QUICK_ELECTIONS });
       harness.commitOne(1);
       for (let iteration = 0; iteration < 1_000; iteration++) {
-        // Only a leader accepts a proposal. 0 means that none did.
-        let leader = 0;
+        // Only a leader accepts a proposal.
+        let leader: number | undefined;
         for (const id of harness.ids) if (harness.isUp(id) && harness.propose(id) !== null) leader = id;
         // Usually crash the leader within 13 ms, so that its entry may be only partly replicated.
         harness.run(harness.randomBool(0.1) ? harness.randomInt(500) : harness.randomInt(13));
-        if (leader !== 0) await harness.crash(leader);
+        if (leader !== undefined) await harness.crash(leader);
         // Restart a replica only if fewer than a quorum are running.
         if (harness.ids.filter((id) => harness.isUp(id)).length >= 3) continue;
         const id = 1 + harness.randomInt(5);

@@ -25,6 +25,8 @@ import { FrameClient } from '../../support/simulated/simulation.js';
 
 /** After a split at '5', this shard has the keys 1, 2 and 3. */
 const PARENT = 2;
+/** The shard of the keys from '5' on. Further splits create the shards 4, 5 and so on. */
+const OTHER_SHARD = 3;
 const FORCE = { force: true };
 
 const childOf = ({ sim }: ShardedHarness) => sim.node(1).multiRaft?.shardMap.shardOf('3')?.group ?? PARENT;
@@ -53,7 +55,7 @@ async function writeAndCompact(harness: ShardedHarness, key: string, count: numb
 /** Adds node 4 to the parent as a learner that is not promoted, and leaves node 2 down and behind the compacted log. */
 async function addLearnerWithoutNode2(harness: ShardedHarness): Promise<void> {
   const { cluster, sim } = harness;
-  for (const shard of [PARENT, 3]) await harness.runUntilDone(cluster.move(shard, [1, 2, 3], FORCE));
+  for (const shard of [PARENT, OTHER_SHARD]) await harness.runUntilDone(cluster.move(shard, [1, 2, 3], FORCE));
   await harness.addNode();
   const leader = replicaOf(harness, 1, PARENT);
   const request = leader.changes.request.bind(leader.changes);
@@ -143,7 +145,7 @@ const ENDS_BY_ITSELF: Record<string, (harness: ShardedHarness) => Promise<unknow
     const { cluster, sim, textKv } = harness;
     await harness.crash(3);
     for (const key of '23') await harness.runUntilDone(cluster.split(key, FORCE));
-    await harness.runUntilDone(cluster.move(4, [1, 2], FORCE));
+    await harness.runUntilDone(cluster.move(/* shard */ 4, [1, 2], FORCE));
     await harness.runUntilDone(cluster.setReadLease(500));
     for (let i = 0; i < 120; i++) await harness.runUntilDone(textKv.put('1', 'x'.repeat(8_000)));
     for (const id of [1, 2]) sim.node(id).multiRaft?.compact();
@@ -173,6 +175,7 @@ const ENDS_BY_ITSELF: Record<string, (harness: ShardedHarness) => Promise<unknow
     for (const id of [1, 4, 5]) sim.node(id).multiRaft?.compact();
     await harness.runFor(2_000);
     await harness.crash(4, 5);
+    // Node 2 does not create its replica of shard 4, and node 3 does not create its replica of shard 5.
     using _ = holdMessages(({ type, group }, to) => type === 'createReplica' && group === to + 2);
     await harness.start(2, 3);
     await harness.runFor(LONG_WAIT_MS);
@@ -229,7 +232,7 @@ const ENDS_BY_ITSELF: Record<string, (harness: ShardedHarness) => Promise<unknow
     await harness.start(1, 2, 3);
     await harness.runFor(200);
     // A damaged leader would still have the entries that the other damaged node lacks.
-    for (const group of [PARENT, 3]) replicaOf(harness, 1, group).campaign();
+    for (const group of [PARENT, OTHER_SHARD]) replicaOf(harness, 1, group).campaign();
     await harness.runFor(200);
   },
   async 'a new leader is damaged in another shard, a voter needs its snapshot, and the third is down'(harness) {
@@ -355,7 +358,7 @@ test('a damaged leader stays if the longer log of a damaged follower also lacks 
   await harness.runUntil(() => areRebuilt(harness, [2]), 'the rebuild', REPAIR_TIMEOUT_MS);
 });
 
-test('hand-overs become rare if the entries of a damaged follower do not match the log of the intact voter', async () => {
+test('leader changes become rare if the entries of a damaged follower do not match the log of the intact voter', async () => {
   await using harness = await open(7924, { options: SHORT_TRAILING_LOG });
   await harness.runUntilDone(harness.cluster.lead(3));
   await harness.runFor(200);
@@ -426,7 +429,7 @@ const NEEDS_OPERATOR: Record<string, [splits: string, (harness: ShardedHarness) 
   'a node cannot apply a split or be rebuilt, and another is down': [
     '5',
     async (harness) => {
-      await harness.runUntilDone(harness.cluster.move(3, [2, 3], FORCE));
+      await harness.runUntilDone(harness.cluster.move(OTHER_SHARD, [2, 3], FORCE));
       await harness.crash(3);
       await splitDuringRebuild(harness, [2]);
     },

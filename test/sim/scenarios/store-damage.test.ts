@@ -246,7 +246,7 @@ test('a node that has stopped applying opens read snapshots, although it cannot 
   const { textKv } = harness;
   await harness.runUntilDone(textKv.put('0', 'brief', { ttlMs: 1_000 }));
   harness.sim.node(1).damageStore(KEY_2);
-  await assert.rejects(harness.runUntilDone(textKv.increment('2', 1, { timeoutMs: 2_000 })));
+  await assert.rejects(harness.runUntilDone(textKv.increment('2', 1, { timeoutMs: 2_000 })), { outcome: 'unknown' });
   await harness.runFor(LONG_WAIT_MS);
   const keys: string[] = [];
   const scan = async () => {
@@ -279,9 +279,9 @@ for (const [splits, group] of [
     const { term, commitIndex, lastIndex } = replicaOf(harness, 3, group);
     replicaOf(harness, 3, group).damage.checkLeaderEntry(
       replicaOf(harness, 1, group).replicaId,
-      term + 1,
-      commitIndex,
-      term + 1,
+      /* leaderTerm */ term + 1,
+      /* index */ commitIndex,
+      /* the entry's term */ term + 1,
     );
     for (let run = 0; run < 2; run++) {
       for (const key of '27') await harness.runUntilDone(harness.textKv.increment(key));
@@ -295,7 +295,7 @@ for (const [splits, group] of [
   });
 
 /** What the quorum that has lost 20 entries does before the node that has them returns. */
-const HISTORIES = {
+const STEPS_AFTER_LOSS = {
   'a few writes': ['write'],
   'a short compacted log and an election': ['write', 'compact', 'elect'],
   'many writes and an election': ['writeMany', 'elect'],
@@ -304,7 +304,7 @@ const HISTORIES = {
   'elections and a compaction': ['writeMany', 'elect', 'writeMany', 'compact', 'elect'],
 } as const;
 
-for (const [name, history] of Object.entries(HISTORIES))
+for (const [name, stepNames] of Object.entries(STEPS_AFTER_LOSS))
   for (const splits of name === 'elections and a compaction' ? ['', '5'] : [''])
     test(`lost synced writes are reported and kept after ${name}; ${splits.length + 1} shards`, async () => {
       await using harness = await open(7314, { splits, options: SMALL_LOG });
@@ -334,8 +334,8 @@ for (const [name, history] of Object.entries(HISTORIES))
       await harness.crash(1, 2);
       sim.node(2).rollBack();
       await harness.start(2, 3);
-      for (const step of history) await steps[step]();
-      // Only the log has lost writes, so node 2 does not notice a rollback.
+      for (const step of stepNames) await steps[step]();
+      // The rollback stands for a disk that has lost synced log writes. The mock keeps node 2 from detecting it.
       mock.method(sim.node(2).storage?.incarnations ?? assert.fail(), 'has', () => true);
       await harness.start(1);
       const { lastIndex } = replicaOf(harness, 1, group);

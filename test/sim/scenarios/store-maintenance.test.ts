@@ -1,5 +1,5 @@
 // The store's background work that needs more data than a random simulation writes, tested with the production client
-// and nodes in virtual time.
+// and nodes in virtual time. Tombstones here are RocksDB's deletion markers, not those of removed replicas.
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { test } from 'node:test';
@@ -32,7 +32,7 @@ test('the tombstones of a mass expiry are flushed once, after the last key is de
   assert.equal(storage.poll().flushCount, flushCount + 1);
 });
 
-test('the watch history of a shard that moved away is freed, and that of another shard survives', async () => {
+test('the change log of a shard that moved away is freed, and that of another shard survives', async () => {
   await using harness = await ShardedHarness.open({ seed: 2, nodes: 4, splits: 'm', options });
   const kv = harness.textKv;
   const [quiet, busy] = (await harness.fetchShards()).shards;
@@ -49,7 +49,7 @@ test('the watch history of a shard that moved away is freed, and that of another
     await harness.runFor(500);
   };
 
-  // One blob file gets the history of both shards.
+  // One blob file gets the change logs of both shards.
   const { cursor } = await harness.runUntilDone(firstBatch('a'));
   await harness.runUntilDone(firstBatch('z'));
   const value = incompressibleText(0, 16 * KiB);

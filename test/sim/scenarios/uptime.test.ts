@@ -1,5 +1,5 @@
-// Repeats what happens to a cluster over a year, and checks that nothing in a node or a client keeps a trace of each time.
-// See docs/internals/growth.md.
+// Repeats the events of a year of operation, and checks that no in-memory collection of a node or a client grows with
+// each repetition. See docs/internals/growth.md.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KiB } from '../../../ts/base/limits.js';

@@ -257,7 +257,8 @@ test('after a batch of deletions that is not full, the next search waits until i
   assert.deepEqual([...unappliedAtSearch], [0]);
 });
 
-test('a mass expiry yields to a client, but deletes keys at least as fast as the client writes', async (t) => {
+test('a mass expiry yields to a client, but deletes keys about as fast as the client writes', async (t) => {
+  const [durationMs, manyWritesPerMs] = [60, 60];
   const keysDeletedBeside = async (writesPerMs: number): Promise<number> => {
     await using harness = await ShardedHarness.open({ seed: 13, nodes: 3, splits: '' });
     const kv = harness.textKv;
@@ -270,7 +271,7 @@ test('a mass expiry yields to a client, but deletes keys at least as fast as the
     await harness.runUntil(() => searches.callCount() > 0, 'the expiry');
     const before = leader.metrics().proposedCommands;
     const writes: Promise<unknown>[] = [];
-    for (let ms = 0; ms < 60; ms++) {
+    for (let ms = 0; ms < durationMs; ms++) {
       for (let i = 0; i < writesPerMs; i++) writes.push(kv.put(`other${i}`, ''));
       await harness.runFor(1);
     }
@@ -280,9 +281,10 @@ test('a mass expiry yields to a client, but deletes keys at least as fast as the
   const [alone, besideFew, besideMany] = [
     await keysDeletedBeside(0),
     await keysDeletedBeside(1),
-    await keysDeletedBeside(60),
+    await keysDeletedBeside(manyWritesPerMs),
   ];
-  assert.ok(besideFew < alone / 4 && besideMany > 0.8 * 60 * 60, `${[alone, besideFew, besideMany]}`);
+  const manyWrites = manyWritesPerMs * durationMs;
+  assert.ok(besideFew < alone / 4 && besideMany > 0.8 * manyWrites, `${[alone, besideFew, besideMany]}`);
 });
 
 test('a storage error in the expiry timer fails the node and does not crash the process', async (t) => {
@@ -321,11 +323,6 @@ test('a watch fails over from a node that is partitioned from the other nodes', 
 for (const nodes of [1, 3]) {
   test(`a graceful restart of the leader does not extend a TTL in a ${nodes}-node cluster`, async () => {
     await using harness = await ShardedHarness.open({ seed: 8, nodes, splits: '' });
-    // A separate check, before the restart: a misspelled TTL option is rejected.
-    await assert.rejects(
-      harness.textKv.put('k', '', { ttl: 5_000 } as object),
-      goldenError('ttl instead of ttlMs', TypeError, { mentions: ['ttl', 'ttlMs'] }),
-    );
     await harness.runUntilDone(harness.textKv.put('k', '', { ttlMs: 9_000 }));
     await harness.runFor(8_000);
     const leader = harness.sim.leader();
@@ -336,6 +333,14 @@ for (const nodes of [1, 3]) {
     assert.equal(await harness.runUntilDone(harness.textKv.has('k')), false);
   });
 }
+
+test('a put with the option ttl is rejected, and the error names ttlMs', async () => {
+  await using harness = await ShardedHarness.open({ seed: 8, nodes: 1, splits: '' });
+  await assert.rejects(
+    harness.textKv.put('k', '', { ttl: 5_000 } as object),
+    goldenError('ttl instead of ttlMs', TypeError, { mentions: ['ttl', 'ttlMs'] }),
+  );
+});
 
 test('aborted watches promptly stop counting toward watchesMax', async () => {
   await using harness = await ShardedHarness.open({ seed: 9, nodes: 3, splits: '', serverLimits: { watchesMax: 4 } });

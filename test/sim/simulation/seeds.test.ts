@@ -1,4 +1,4 @@
-// Runs the simulator with many seeds. See simulation.ts.
+// Runs the simulator with many seeds. See test/simulation/simulation.ts.
 import assert from 'node:assert/strict';
 import { availableParallelism } from 'node:os';
 import { test } from 'node:test';
@@ -32,6 +32,6 @@ test(`${SEEDS} simulated clusters keep every invariant under faults, and recover
   );
   assert.equal(failures.length, 0, reports.join('\n\n'));
   assert.equal(summary.seeds, SEEDS);
-  assert.ok(summary.coverageProblem === '', summary.coverageProblem);
+  assert.equal(summary.coverageProblem, undefined);
   assert.deepEqual(missingPairs(summary.pairs), []);
 });

@@ -100,15 +100,18 @@ for (const [name, [check, bug]] of Object.entries(BUGS)) {
   });
 }
 
-test('the simulator detects a violated invariant, and diverging states whose results are equal', async () => {
+test('the simulator detects a violated invariant', async () => {
   // An arbitrary condition that the checksum soon violates.
   await assert.rejects(simulate({ ...CORRECT_SETUP, seed: 1, invariant: ({ sum }) => sum % 8 !== 1 }), {
     check: 'invariant',
   });
+});
+
+test('the simulator detects diverging states whose results are equal', async () => {
   // `createdAt` differs between nodes, but affects no result. `state` selects the data to compare, here the whole
   // object.
   const stateMachine = () => Object.assign(new ChecksumStateMachine(), { createdAt: Math.random() });
-  await assert.rejects(simulate({ ...CORRECT_SETUP, seed: 1, stateMachine, state: (machine) => machine }), {
+  await assert.rejects(simulate({ ...CORRECT_SETUP, seed: 1, stateMachine, state: (instance) => instance }), {
     check: 'determinism',
   });
 });
@@ -165,6 +168,7 @@ test('state on disk survives restarts, and must skip the commands that it has', 
       },
     });
   await run(true);
+  // At least two instances have started in the directory of an earlier one, so nodes did restart with their state.
   assert.ok(new Set(dirs).size < dirs.length - 1);
   await assert.rejects(run(false), { check: 'determinism' });
   assert.deepEqual(dirs.filter(existsSync), []);

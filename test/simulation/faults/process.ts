@@ -111,8 +111,8 @@ export const clockJump: Fault = (sim) => {
 };
 
 /**
- * Sets a wall clock wrong by up to a day, or corrects it. Within a run it is always the same node, so that the clocks
- * of every larger group can outvote it.
+ * Sets a wall clock wrong by up to a day, or corrects it. Within a run it is always the same node, so that a group of
+ * three or more nodes always has a quorum of correct clocks.
  */
 export const setWallClock: Fault = ({ nodes, options, prng }) => {
   const victim = nodes.find(({ id }) => id === 1 + (options.seed % options.nodes));

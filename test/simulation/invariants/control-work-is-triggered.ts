@@ -10,8 +10,8 @@ import type { TrackedReplica } from '../tracked-replica.js';
 const CHECK_INTERVAL_TURNS = 4;
 
 /**
- * Control work does not wait for a tick: after a data turn that has requested no other, a control turn changes nothing.
- * It runs for all replicas that do not expect one.
+ * Control work does not wait for a tick. After a data turn that has requested no further turn, this check forces a
+ * control turn on the replicas that have not asked for one. That turn must change no state and send no control message.
  */
 export class ControlWorkIsTriggered implements Invariant {
   readonly #context: Pick<GroupContext, 'fail'>;
@@ -80,7 +80,7 @@ function countPlacementRetries(multiRaft: MultiRaft): () => number {
   return () => sentCount - distinctCommands.size;
 }
 
-/** Such progress has its own signal, which is on its way. */
+/** Returns whether the storage has progress that the scheduler has not seen. Its notification will cause a turn. */
 function hasUnseenProgress(storage: Storage, seen: StorageProgress): boolean {
   const { hasFailed, responsesBytes, durableSeq, splitCount, diskFull } = storage.poll();
   return (

@@ -7,7 +7,7 @@ import type { TrackedReplica } from '../tracked-replica.js';
  * durable.
  *
  * Source: safety rule 3 (a durability notification names the exact entry that it covers) in
- * docs/internals/safety-rules.md; for         such bugs see etcd-io/raft commit 437bcb8 and etcd#14370.
+ *         docs/internals/safety-rules.md; for such bugs see etcd-io/raft commit 437bcb8 and etcd#14370.
  */
 export class DurableAsReported implements Invariant {
   readonly #context: GroupContext;

@@ -21,6 +21,7 @@ export class IndexOrder implements Invariant {
     if (runningReplica === null) return;
     const { firstIndex, commit, lastIndex } = runningReplica.inspect().raft;
     const { applied, target } = runningReplica.inspect().applier;
+    // A replica that has lost its state has only its log, and applies nothing until it receives a snapshot.
     const continuesState = runningReplica.damage.state.kind === 'missing' ? applied === 0 : firstIndex - 1 <= applied;
     if (continuesState && applied <= commit && target <= commit && commit <= lastIndex) return;
     const indexes = `compacted ${firstIndex - 1}, applied ${applied} (target ${target}), commit ${commit}, last ${lastIndex}`;

@@ -27,10 +27,9 @@ export class NoTruncationOfCommitted implements Invariant {
           `replica ${id} overwrites committed entry ${index} of term ${committedEntry.term} with one of term ${term}`,
         );
     }
-    const [first] = headers;
     const last = headers.at(-1);
     const durableIndex = image.durable.length;
-    if (first === undefined || last === undefined || last.index >= durableIndex) return;
+    if (last === undefined || last.index >= durableIndex) return;
     const firstTruncated = committed[last.index];
     if (firstTruncated !== undefined && image.hasDurable(last.index + 1, firstTruncated.term))
       this.#context.fail(

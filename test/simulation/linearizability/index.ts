@@ -10,7 +10,7 @@
 //    store (model.ts).
 //
 // shards.ts extends this to sharded histories, and callback.ts to callback transactions. For examples, see
-// ../linearizability.test.ts.
+// test/unit/simulation/linearizability.test.ts.
 //
 // The store is assumed to be empty at the start. To model existing data, prepend completed puts from a separate client.
 import type { History, Operation } from './history.js';

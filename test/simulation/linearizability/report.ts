@@ -90,7 +90,7 @@ export function describeObserved(observed: ObservedEntry | null): string {
 
 /**
  * Describes a key's entry in the checker's model of the store (model.ts). There, a value that no client observed is a
- * placeholder that starts with NUL, and a revision (write number) that no client observed is 0.
+ * placeholder that starts with NUL, and a revision that no client observed is 0.
  */
 export function describeModelEntry(entry: ModelEntry | null): string {
   if (entry === null) return 'no entry';

@@ -13,8 +13,8 @@ export interface Task {
   /** Whether the operation changed nothing: a read, a failed transaction or a rejected write. */
   readonly isReadOnly: boolean;
   /**
-   * The write's revision (the number that the store assigned to it), or 0 if that is not known. For some writes with
-   * unknown outcome, unknown.ts infers it from what other operations observed.
+   * The write's revision, or 0 if that is not known. For some writes with unknown outcome, unknown.ts infers it from
+   * what other operations observed.
    */
   knownRevision: number;
   /**

@@ -1,4 +1,4 @@
-// The writes to each key, ordered by revision (the number that the store assigns to a write) where that is known.
+// The writes to each key, ordered by revision where that is known.
 // revisions.ts uses them to find the write that produced an entry (a key's value and revision) that a client observed.
 import type { Change, ObservedEntry, Operation } from './history.js';
 import { changesOf, keyOfChange, keysWithin, type Task } from './tasks.js';

@@ -8,8 +8,8 @@ import type { SimulatedNode } from '../node.js';
 const TIMEOUT_MS = 2_000;
 
 /**
- * Sends a membership request to the leader of the meta group (the Raft group with the cluster's metadata). Calls `done`
- * once, with the response or with null after a timeout. If there is no leader, the request times out.
+ * Sends a membership request to the leader of the meta group. Calls `done` once, with the response or with null after a
+ * timeout. If there is no leader, the request times out.
  */
 export function sendMembershipRequest(
   sim: SimulationContext,

@@ -1,6 +1,6 @@
 // Simulates an administrator who changes the membership continually, even during faults. Nodes join, replace others and
-// are removed, leadership is transferred, and removed nodes sometimes restart with their old disks. Each node occupies
-// a "machine", a numbered set of addresses that a later node can reuse.
+// are removed, leadership is transferred, and removed nodes sometimes restart with their old disks. A later node can
+// reuse the machine, and thus the addresses, of a discarded one.
 //
 // The administrator follows the documented rule: while a member's disk is lost, no member with an intact disk is
 // removed. If the cluster fails to recover, that is therefore a bug in eraft.
@@ -98,23 +98,23 @@ export class MembershipChanger {
     // A joining node has id 0 until it is added.
     const removedNodes = this.#deps.sim.cluster.nodes.filter(({ id }) => id !== 0 && isRemoved(conf, id));
     if (removedNodes.length > 0 && prng.chance(0.5)) this.#restartOrDiscard(prng.pick(removedNodes));
-    else if (this.#findFreeMachine() !== 0 && prng.chance(0.4)) this.addNode();
+    else if (this.#findFreeMachine() !== undefined && prng.chance(0.4)) this.addNode();
     else if (this.#inFlight === 0) this.#send(this.#drawRequest(conf));
   }
 
-  /** Returns the id of a machine without a node, or 0 if there is none. */
-  #findFreeMachine(): number {
+  /** Returns the id of a machine without a node, if there is one. */
+  #findFreeMachine(): number | undefined {
     const { initialMachines, sim } = this.#deps;
     const taken = new Set(sim.cluster.nodes.map(({ machineId }) => machineId));
     const all = Array.from({ length: initialMachines.length + SPARE_MACHINES }, (_, i) => i + 1);
-    return all.find((machineId) => !taken.has(machineId)) ?? 0;
+    return all.find((machineId) => !taken.has(machineId));
   }
 
   /** Starts a joining node. Returns false if no machine is free. */
   addNode(): boolean {
     const { startNode, trace, prng, sim } = this.#deps;
     const machineId = this.#findFreeMachine();
-    if (machineId === 0) return false;
+    if (machineId === undefined) return false;
     const node = this.joiningNodes.add(machineId);
     trace(`a new node joins on machine ${machineId}`);
     startNode(node);
@@ -187,6 +187,7 @@ export class MembershipChanger {
     if (request === null) return;
     this.#inFlight++;
     this.#deps.trace(`membership request: ${JSON.stringify(request)}`);
+    // The short timeout makes some requests end while their change is still in progress.
     const timeoutMs = this.#deps.prng.pick([20, 2_000, 2_000]);
     sendMembershipRequest(
       this.#deps.sim,

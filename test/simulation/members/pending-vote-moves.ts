@@ -3,7 +3,10 @@ import type { Cluster } from '../cluster.js';
 import { pairsInOneZone } from '../invariants/vote-moves-are-justified.js';
 import type { RunOptions } from '../options.js';
 
-/** Returns whether a healthy learner should still take over a vote: from a voter that is down, or to spread the votes. */
+/**
+ * Returns whether a healthy learner should still take over a vote: from a voter that is down, or to spread the votes
+ * over the zones. Also returns true while there is no leader, so that the caller keeps waiting.
+ */
 export function hasPendingVoteMove(cluster: Cluster, { replaceAfterMs, safetyMs }: RunOptions): boolean {
   const leader = cluster.leader();
   const multiRaft = leader === 0 ? null : cluster.node(leader).multiRaft;
@@ -21,6 +24,8 @@ export function hasPendingVoteMove(cluster: Cluster, { replaceAfterMs, safetyMs 
     !multiRaft.cluster.hasBrokenLink(id);
   const spares = learners.filter((id) => isHealthy(id) && nodeOf(id)?.labels.vote !== 'never');
   if (spares.length === 0 || !isHealthy(leader)) return false;
+  // Spreading is expected only if all voters are healthy. A voter that is down is replaced after `replaceAfterMs`,
+  // which some runs set far beyond their own length.
   if (!voters.every(isHealthy)) return !voters.every(isUp) && replaceAfterMs < safetyMs;
   const sharing = (ids: readonly number[]): number => pairsInOneZone(ids.map((id) => nodeOf(id)?.labels.zone));
   return voters.some((from) =>

@@ -48,7 +48,10 @@ export function followRemoval({ sim, prng, fail, trace }: Deps, id: number, done
   poll();
 }
 
-/** Shards are left out, because a disk that has failed gets no replicas for longer than a run lasts. */
+/**
+ * Returns whether nothing prevents the removal of node `id`. Returns false if the node may host a shard: its replicas
+ * may have nowhere to go, because a node whose disk has failed receives none for longer than a run lasts.
+ */
 function canFinish({ faultBudget }: SimulationContext, { members }: GroupConf, id: number): boolean {
   const usable = faultBudget.intactNodes.filter((node) => node.running && node.labels.vote !== 'never');
   const replacement = members.get(id)?.decommission?.replacement ?? id;

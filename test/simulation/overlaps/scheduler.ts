@@ -16,7 +16,10 @@ const OPERATION_EVERY_MS = 1_200;
 const ACTIVITY_EVERY_MS = 400;
 /** The mean time between attempts at the pairs that the run lacks. Some are possible only for short periods. */
 const MISSING_PAIR_EVERY_MS = 100;
-/** A phase of weight 1 that begins again within about this time causes no activity, so that it cannot dominate. */
+/**
+ * When a phase begins, a random activity starts. The same phase then triggers none for this mean time, divided by its
+ * operation's weight, so that frequent phases cannot dominate.
+ */
 const PHASE_PAUSE_MS = 4_000;
 /**
  * The mean pauses after a fault, and after damage to a store or a log. Without them, the cluster would rarely be well
@@ -24,12 +27,13 @@ const PHASE_PAUSE_MS = 4_000;
  * splits of a run over its length.
  */
 const PAUSES_MS = { fault: 1_500, rebuild: 3_500, 'log-repair': 1_500, split: 1_500 } as const;
-/** The cluster gets this long to form and to receive some data, before the first of those. */
+/** The cluster gets this long to form and to receive some data, before the activities in `PAUSES_MS` may start. */
 const START_DELAY_MS = 1_500;
+/** The time of one early split, which is exempt from `START_DELAY_MS`. */
 const FIRST_SPLIT_MS = 1_000;
 /** No log is damaged during a decommissioning. The first one therefore waits up to this long for a log repair. */
 const DECOMMISSION_DELAY_MAX_MS = 5_000;
-/** How often each operation is chosen, both to start and to be disturbed. Those that delete data come first. */
+/** How often each operation is chosen, both to start and to be disturbed. Those that delete data weigh most. */
 const WEIGHTS: Partial<Record<Activity, number>> = { rebuild: 4, move: 3, 'log-repair': 3, split: 2, decommission: 2 };
 
 export interface OverlapSchedulerDeps {
@@ -127,7 +131,10 @@ export class OverlapScheduler {
     sim.schedule(0, () => this.#startDuring(active));
   }
 
-  /** Short phases would otherwise mostly fall into the pause after a fault, or between two attempts. */
+  /**
+   * Tries a missing pair as soon as a phase begins. If the phase has seen no fault yet, may also inject one regardless
+   * of `PAUSES_MS`. Short phases would otherwise mostly fall into the pause after a fault, or between two attempts.
+   */
   #disturbNewPhase(active: ActivePhase): void {
     const { sim, prng, start } = this.#deps;
     if (sim.isHealed || sim.now() < START_DELAY_MS) return;

@@ -86,6 +86,7 @@ export class FakeNode {
   /**
    * Tells every connected client who the leader is.
    *
+   * @param leader - Id 0 announces that there is no leader.
    * @param endpoints - The addresses of all nodes, separated by commas.
    */
   announceLeader(leader: { readonly id: number; readonly address: string }, endpoints = ''): void {

@@ -58,8 +58,7 @@ export class Clerk implements Requester {
   submit(operation: Operation, onDone: (value: string) => void): void {
     if (operation.op !== 'get' && this.#sessionId === 0) {
       const onRegistered = (response: DecodedResponse): void => {
-        // Each applied command receives a unique number, its revision. A session's id is the revision of the command
-        // that registered it.
+        // A session's id is the revision of the command that registered it.
         this.#sessionId = response.kind === 'written' ? response.revision : 0;
         this.submit(operation, onDone);
       };

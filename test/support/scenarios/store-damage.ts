@@ -11,12 +11,13 @@ import { readFrame } from '../simulated/frames.js';
 import { ShardedHarness, type ShardedHarnessOptions } from '../simulated/sharded-harness.js';
 import { FrameClient, type Simulation } from '../simulated/simulation.js';
 
+/** Store damage that a node notices when it reads the key '2'. */
 export const KEY_2 = { prefix: '2' };
 export const REPAIR_TIMEOUT_MS = 20_000;
 /** Far longer than a repair takes. */
 export const LONG_WAIT_MS = 5_000;
 
-/** Node 1 leads all shards. The keys 1, 2, 3 and 7 have the value '5', and are in no cache. */
+/** Starts a cluster in which node 1 leads all shards. Keys 1, 2, 3 and 7 have the value '5', and are in no cache. */
 export async function open(seed: number, options: Partial<ShardedHarnessOptions> = {}): Promise<ShardedHarness> {
   const harness = await ShardedHarness.open({ seed, nodes: 3, splits: '', ...options });
   const { sim, cluster } = harness;
@@ -74,7 +75,10 @@ export async function assertRebuilt(harness: ShardedHarness): Promise<void> {
   for (const id of harness.sim.ids) assert.equal(damageOf(harness, id), undefined);
 }
 
-/** Makes a replica drop entries while `isDropping`, until the result is restored. It still answers heartbeats. */
+/**
+ * Makes a replica drop entries while `isDropping` returns true. The replica still answers heartbeats. Call `restore` on
+ * the returned mock to undo this.
+ */
 export function dropEntries(harness: ShardedHarness, node: number, group = META_GROUP, isDropping = () => true) {
   const replica = replicaOf(harness, node, group);
   const receive = replica.receive.bind(replica);
@@ -83,7 +87,7 @@ export function dropEntries(harness: ShardedHarness, node: number, group = META_
   return mock.method(replica, 'receive', filter).mock;
 }
 
-/** Makes a node fail to open snapshots of a group, until the result is restored. */
+/** Makes a node fail to open snapshots of a group. Call `restore` on the returned mock to undo this. */
 export function failSnapshots(harness: ShardedHarness, node: number, group = groupOfKey2(harness.sim)) {
   const { streams } = replicaOf(harness, node, group).snapshots;
   const open: typeof streams.open = (done) =>

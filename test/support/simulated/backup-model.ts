@@ -13,7 +13,7 @@ import { Prng } from '../../../ts/simulation/prng.js';
 import { ProcessClock, VirtualTime } from '../../../ts/simulation/virtual-clock.js';
 import { MemoryTarget } from '../memory-target.js';
 
-/** A target, and the time that its writers share. */
+/** A backup target and a virtual clock, which several `ModelCluster` instances can share. */
 export class BackupWorld {
   readonly time = new VirtualTime();
   readonly clock = new ProcessClock(this.time);
@@ -39,7 +39,10 @@ export class BackupWorld {
     return [...this.target.objects.keys()].filter((name) => suffix.test(name)).sort();
   }
 
-  /** Returns the state that a restore gives, and its time. Like a real one, it cannot notice a mix of histories. */
+  /**
+   * Returns the restored state and its time. Like a real restore, this does not notice if the contents of a chain's
+   * files come from different histories.
+   */
   async restore(query: PointQuery = {}): Promise<{ state: string; timeMs: number }> {
     const copy = new MemoryTarget();
     for (const [name, bytes] of this.target.objects) copy.objects.set(name, bytes);
@@ -55,14 +58,17 @@ export class BackupWorld {
   }
 }
 
+/** A model of a cluster, on whose leader the real `BackupSchedule` runs. */
 export class ModelCluster {
   /** One character for each write. */
   state = '';
-  /** The character that it writes before each capture. Empty if it is idle. */
+  /** The character that the cluster writes before each capture. Empty if the cluster is idle. */
   writes: string;
   /** The change log lacks the writes before this position. */
   changeLogStart = 0;
+  /** The size of the changes that the cluster reports as not yet backed up. */
   backlogBytes = 0;
+  /** The number of captures that have not been released. */
   pinnedCount = 0;
   readonly events: string[] = [];
   readonly requests = new PointRequests();
@@ -81,7 +87,7 @@ export class ModelCluster {
     return this.#leader?.schedule.progress ?? { ranges: [], gaps: [] };
   }
 
-  /** Returns a stopped copy of the data directory. */
+  /** Returns a stopped cluster with the same state and backup record, as if the data directory had been copied. */
   copy(writes: string, periods: Partial<BackupSetting> = {}): ModelCluster {
     const copy = new ModelCluster(this.#world, { ...this.#setting, ...periods }, writes);
     [copy.state, copy.#record] = [this.state, this.#record];

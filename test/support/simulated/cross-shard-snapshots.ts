@@ -1,8 +1,8 @@
 // Helpers for the scenarios about cross-shard snapshots: three shards with known leaders, and hooks that count or delay
 // the steps of a snapshot.
 //
-// A cross-shard snapshot is a point-in-time view of several shards, which scans, `getMany` and backups use. One node
-// takes it by sending a sequence of requests, the steps (see `SnapshotStep`), to the other nodes.
+// Scans, `getMany` and backups use such snapshots. One node takes a snapshot by sending a sequence of requests, the
+// steps (see `SnapshotStep`), to the other nodes.
 import assert from 'node:assert/strict';
 import { buffer } from 'node:stream/consumers';
 import type { ScanOptions } from '../../../ts/client/key-value.js';

@@ -51,6 +51,8 @@ export const QUICK_ELECTIONS: Partial<KvNodeOptions> = { electionTimeoutMs: 200,
 
 const PROPOSAL_DEADLINE_MS = 60_000;
 const KEYS_PER_READ = 1_000;
+/** The byte offset of a peer frame's kind. */
+const PEER_KIND_OFFSET = 12;
 
 export class RaftHarness implements AsyncDisposable {
   readonly sim: Simulation;
@@ -187,10 +189,10 @@ export class RaftHarness implements AsyncDisposable {
     this.sim.node(id).isDiskStalled = false;
   }
 
-  /** Returns the response to a proposal: 'written', an error code, or '' if there is no response yet. */
-  outcomeOf({ requestId }: Proposal): string {
+  /** Returns the response to a proposal: 'written', an error code, or undefined if there is no response yet. */
+  outcomeOf({ requestId }: Proposal): string | undefined {
     const response = this.#client.responses.get(requestId);
-    return response === undefined ? '' : errorCodeOrKind(response);
+    return response === undefined ? undefined : errorCodeOrKind(response);
   }
 
   async #boot(id: number): Promise<void> {
@@ -417,19 +419,22 @@ export class RaftHarness implements AsyncDisposable {
   }
 }
 
-/** Returns whether a frame has only pings and clock readings. Nodes send those at a fixed rate, uncounted. */
+/**
+ * Returns whether a frame has only pings and clock readings. Nodes send those at a fixed rate, so `TrafficStats` leaves
+ * them out.
+ */
 function isLinkMeasurement(frame: Uint8Array): boolean {
-  if (frame[12] !== PEER_FRAME.controlMessages) return false;
+  if (frame[PEER_KIND_OFFSET] !== PEER_FRAME.controlMessages) return false;
   const messages = decodeControlMessages(frame.subarray(PEER_PREFIX_BYTES));
   return messages.length > 0 && messages.every(({ type }) => ['ping', 'pong', 'readClock', 'clock'].includes(type));
 }
 
 /**
  * Returns the Raft messages in a peer frame, if any. The frame consists of a prefix, a head with the messages, and the
- * entries' bytes. The prefix has the head's length at offset 4 and the frame's kind at offset 12.
+ * entries' bytes. The prefix has the head's length at offset 4.
  */
 function raftMessages(frame: Uint8Array): readonly Message[] {
-  if (frame[12] !== PEER_FRAME.raft) return [];
+  if (frame[PEER_KIND_OFFSET] !== PEER_FRAME.raft) return [];
   const headEnd = PEER_PREFIX_BYTES + new DataView(frame.buffer, frame.byteOffset).getUint32(4, true);
   const decoded = decodeRaftFrame(frame.subarray(PEER_PREFIX_BYTES, headEnd), frame.length - headEnd);
   return decoded.map(({ message }) => message);

@@ -76,7 +76,7 @@ export class ShardedHarness implements AsyncDisposable {
     await harness.start(...harness.sim.ids);
     harness.#client = await harness.connect({ token: options.options?.rootToken });
     for (const key of splits) await harness.runUntilDone(harness.cluster.split(key, { force: true }));
-    // Without splits, all keys are in the first Raft group, which has a replica on every node.
+    // Without splits, all keys are in the meta group, which has a replica on every node.
     await harness.waitForStablePlacement(splits === '' ? options.nodes : Math.min(REPLICATION_FACTOR, options.nodes));
     if (options.spreadLeaders && options.splits !== '') await harness.#spreadLeaders();
     return harness;
@@ -162,7 +162,7 @@ export class ShardedHarness implements AsyncDisposable {
   async connect(options: ClientOptions = {}): Promise<Client> {
     const clock = new ProcessClock(this.sim.time);
     const dial = this.#network.dialerFor(this.#clients.length + 1, clock);
-    // An address belongs to a simulated host (`machineId`), which a later node with another id may reuse.
+    // An address belongs to a simulated machine (`machineId`), which a later node with another id may reuse.
     const endpoints = this.sim.nodes.map(({ machineId }) => clientAddressOf(machineId));
     const environment = { clock, keepAliveClock: clock, random: this.sim.random, dial };
     const client = await this.runUntilDone(

@@ -28,7 +28,7 @@ for (const ending of ['recovers', 'loses power'] as const) {
       harness.log.appliedIndexOf(leader) < index,
       'the leader must not apply an entry that is not durable locally',
     );
-    assert.equal(harness.outcomeOf(proposal), '', 'the leader must not respond yet');
+    assert.equal(harness.outcomeOf(proposal), undefined, 'the leader must not respond yet');
     if (ending === 'recovers') {
       harness.resumeDisk(leader);
       harness.runUntil(
@@ -52,7 +52,7 @@ test('singleton_cannot_early_apply: a standalone store neither applies nor ackno
   harness.stallDisk(1);
   const proposal = proposeAt(harness, 1);
   harness.run(800);
-  assert.deepEqual([harness.log.isApplied(proposal.value), harness.outcomeOf(proposal)], [false, '']);
+  assert.deepEqual([harness.log.isApplied(proposal.value), harness.outcomeOf(proposal)], [false, undefined]);
   await harness.restart(1);
   harness.commitOne(1);
   assert.equal(harness.log.isApplied(proposal.value), false);

@@ -20,7 +20,7 @@ const assertGolden = goldenFile(import.meta.url);
 
 const SPLIT_AFTER_MS = 1_200;
 const VALUE = seededBytes(8 * KiB);
-/** The setting with which a shard splits at 1 MiB if every node holds both halves. */
+/** If every node would hold both halves, a shard splits at eight times the `size` setting. With this one, at 1 MiB. */
 const SIZE = MiB / 8;
 const SIZE_SPLIT_REASON = { by: 'size', limit: MiB };
 
@@ -162,8 +162,8 @@ test('a store on three nodes splits only when more nodes join, and its bytes are
   const shards = await stableShards(harness);
   assert.ok(shards.length >= 3 && shards.length <= 9, `${shards.length} shards`);
   const bytesOn = (id: number) => shards.reduce((sum, { nodes, bytes }) => sum + (nodes.includes(id) ? bytes : 0), 0);
-  const loads = harness.sim.ids.map(bytesOn);
-  assert.ok(Math.max(...loads) < 2 * Math.min(...loads), `${loads}`);
+  const nodeBytes = harness.sim.ids.map(bytesOn);
+  assert.ok(Math.max(...nodeBytes) < 2 * Math.min(...nodeBytes), `${nodeBytes}`);
 });
 
 test('the size of a shard counts values of 1 MiB, and falls after a compaction although the shard is idle', async (t) => {
@@ -179,6 +179,7 @@ test('the size of a shard counts values of 1 MiB, and falls after a compaction a
     return Math.round(((await harness.fetchShards()).shards[0]?.bytes ?? 0) / MiB);
   };
   assert.ok([5, 6].includes(await sizeMiBAfterFlush())); // The last value may have been in memory at the last write.
+  // Simulates a RocksDB compaction that has freed all of the shard's bytes.
   for (const id of harness.sim.ids) {
     const { stateMachine } = harness.sim.node(id).storage ?? assert.fail();
     const keyRange = stateMachine.keyRange.bind(stateMachine);

@@ -55,7 +55,7 @@ test('nodes at their limit of concurrent backups still send their shards to each
   const responseKinds: unknown[] = [];
   const connection = { alive: true, reply: ([kind]: Uint8Array) => void responseKinds.push(kind) };
   // Start eight backups, the limit, on each of nodes 1 and 2. Each backup fetches shards from the other nodes, and
-  // those transfers have a separate limit. With `node: 0`, the node that receives the request serves it.
+  // those transfers have a separate limit.
   for (let backupId = 1; backupId <= 16; backupId++)
     harness.sim
       .kvNode(1 + (backupId % 2))

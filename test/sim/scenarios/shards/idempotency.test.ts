@@ -16,6 +16,7 @@ interface Sender extends Partial<ServerLimits> {
   readonly user?: string;
 }
 
+/** Starts a write with the idempotency key `key`. Unlike `send`, it does not run the simulation. */
 function start(
   { sim }: ShardedHarness,
   key: string,
@@ -52,7 +53,7 @@ test('a repeat gets the first result after a range deletion, a split, and the re
   assert.notDeepEqual(await send(harness, 'k', increment('z'), { node, user: 'bob' }), first);
 });
 
-test('concurrent retries complete a cross-shard write once, whenever its node and coordinator crashes', async () => {
+test('concurrent retries complete a cross-shard write once, whenever the node that received and coordinates it crashes', async () => {
   await using harness = await ShardedHarness.open({ seed: 1, nodes: 3, splits: 'm' });
   const write = increment('a', 'z');
   for (const [i, delayMs] of [0, 1, 2, 3, 4, 6, 9, 20].entries()) {
@@ -92,8 +93,9 @@ test('a user who has filled its share keeps its old keys, leaves room for others
   assert.equal(tableBytes(harness), entryBytes);
 });
 
-test('a failed condition is repeated after it has become true, and its large value is not stored', async () => {
+test('a repeat gets the same failed condition although it now holds, and the failure omits a large value', async () => {
   await using harness = await ShardedHarness.open({ seed: 1, nodes: 1, splits: 'm' });
+  // The table stores at most 128 bytes of the values of failed conditions (`ENTRY_VALUES_BYTES_MAX`).
   await harness.runUntilDone(harness.textKv.put('z', 'v'.repeat(129)));
   const write: HttpWrite = {
     ...increment('a'),
@@ -109,7 +111,7 @@ test('a failed condition is repeated after it has become true, and its large val
   assert.equal((await send(harness, 'other', write)).ok, true);
 });
 
-test('a write that the work limit of its log entry postpones is executed by a later entry', async () => {
+test('a write that exceeds the cost budget of its log entry is executed by a later entry', async () => {
   await using harness = await ShardedHarness.open({ seed: 1, nodes: 1, splits: '' });
   const when = Array.from({ length: 10 }, (_, i) => ({ prefix: `${i}`, count: 0 }));
   const writes = Array.from({ length: 30 }, (_, i) => start(harness, `${i}`, { ...increment('n'), when }));
@@ -118,6 +120,7 @@ test('a write that the work limit of its log entry postpones is executed by a la
 });
 
 test('only an administrator can send an idempotency key over the binary protocol', () => {
-  const frame = encodeSingleCommand(META_GROUP, COMMAND.transact, '', new Uint8Array(56), { retentionMs: 1 });
+  const value = new Uint8Array(3 * 16 + 8); // the hashes of the user, the key and the request, and the table's size
+  const frame = encodeSingleCommand(META_GROUP, COMMAND.transact, '', value, { retentionMs: 1 });
   assert.deepEqual(framePermissions({}, frame), [ADMIN]);
 });

@@ -47,7 +47,7 @@ test('two transactions that each hold a key which the other needs finish oldest 
   assert.ok(elapsedMs < 15 * ROUND_TRIP_MS, `the transactions took ${elapsedMs} ms`);
 });
 
-test('transactions and reads wait for one turn of each transaction ahead of them in a long queue', async () => {
+test('transactions and reads in a long queue wait only once for each transaction ahead of them', async () => {
   await using harness = await openThreeShards(3812);
   const writers = await warmClients(harness, [3, 3, 3, 3, 3], '13');
   const reader = localClientOn(harness, 1);
@@ -58,8 +58,8 @@ test('transactions and reads wait for one turn of each transaction ahead of them
     stops.push(repeatUntilStopped(harness, () => incrementAll(kv, '13')));
     await harness.runFor(60); // Transactions that start together would share their locks.
   }
-  // A turn takes three round trips: prepare, the coordinator's commit, and the messages between the two leaders. The
-  // call itself takes a few more.
+  // A transaction holds its lock for three round trips: prepare, the coordinator's commit, and the messages between the
+  // two leaders. The call itself takes a few more.
   const timeoutMs = (3 * writers.length + 7) * ROUND_TRIP_MS;
   const calls = [
     () => reader.get('1', { timeoutMs }),
@@ -73,7 +73,7 @@ test('transactions and reads wait for one turn of each transaction ahead of them
   }
 });
 
-test('a deleteRange gets its turn while transactions queue for a key in its range', async () => {
+test('a deleteRange completes while transactions queue for a key in its range', async () => {
   await using harness = await openThreeShards(3813);
   const writers = await warmClients(harness, [3, 3, 3, 3], '13');
   const kv = localClientOn(harness, 1);
@@ -98,7 +98,7 @@ test('a transaction keeps its place in a moving queue that is longer than one lo
   slowDown(harness);
   const [calls, finished] = [[] as Promise<unknown>[], [] as number[]];
   let startedCount = 0;
-  // The queue takes 16 turns of 300 ms. The second calls would overtake a first call that lost its place.
+  // Each of the 16 calls holds the lock for 300 ms. The second calls would overtake a first call that lost its place.
   const callTwice = async (kv: Store) => {
     for (let i = 0; i < 2; i++) {
       const position = startedCount++;

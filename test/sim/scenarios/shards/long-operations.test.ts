@@ -13,9 +13,10 @@ const [META, SHARD] = [1, 2];
 const SHORT = { timeoutMs: 300 };
 const TIMEOUT = { code: 'ERAFT_TIMEOUT' };
 
-const raftOf = ({ sim }: ShardedHarness, node = 2) => sim.node(node).multiRaft ?? assert.fail(`node ${node} is down`);
-const confOf = (harness: ShardedHarness, node?: number) => raftOf(harness, node).membership.conf;
-const shardOf = (harness: ShardedHarness) => raftOf(harness).shardMap.find(SHARD) ?? assert.fail();
+const multiRaftOf = ({ sim }: ShardedHarness, node = 2) =>
+  sim.node(node).multiRaft ?? assert.fail(`node ${node} is down`);
+const confOf = (harness: ShardedHarness, node?: number) => multiRaftOf(harness, node).membership.conf;
+const shardOf = (harness: ShardedHarness) => multiRaftOf(harness).shardMap.find(SHARD) ?? assert.fail();
 const nodesOf = (harness: ShardedHarness): string => shardOf(harness).nodes.toSorted().join();
 const statusOf = (harness: ShardedHarness) => harness.runUntilDone(harness.client.status());
 
@@ -104,7 +105,7 @@ const OPERATIONS: Record<keyof Cluster, Operation | 'changes nothing' | 'is one 
   setBackup: { start: (c) => c.setBackup({ target: '/memory' }, SHORT), isDone: (h) => confOf(h).backup !== undefined },
   setReplicas: {
     start: (c) => c.setReplicas(5, SHORT),
-    isDone: (h) => raftOf(h).shardMap.shardOf('7')?.nodes.length === 4,
+    isDone: (h) => multiRaftOf(h).shardMap.shardOf('7')?.nodes.length === 4,
   },
   release: 'is one write',
   cancelRemoval: 'is one write',
@@ -129,7 +130,7 @@ for (const { name, start, isDone, delay } of ROWS) {
     await harness.crash(1, 2, 3);
     await harness.start(1, 2, 3);
     resume();
-    await harness.runUntil(() => raftOf(harness).shardMap.find(SHARD)?.leader !== undefined, 'a leader');
+    await harness.runUntil(() => multiRaftOf(harness).shardMap.find(SHARD)?.leader !== undefined, 'a leader');
     await harness.runUntil(() => isDone(harness), `${name} to finish`, 30_000);
   });
 }
@@ -146,6 +147,7 @@ test('settings take effect although their requests time out behind another chang
   for (const { name, isDone } of settings) await harness.runUntil(() => isDone(harness), name, 10_000);
 });
 
+// The request for a 'waiting' split is still open. That for a 'stored' split has timed out.
 for (const [kind, callOptions] of [
   ['waiting', { timeoutMs: 30_000 }],
   ['stored', SHORT],
@@ -171,30 +173,31 @@ test('the first split finishes although its request times out after its first st
   await assert.rejects(harness.runUntilDone(harness.cluster.split('5', SHORT)), TIMEOUT);
   await harness.runFor(50);
   unblock();
-  await harness.runUntil(() => raftOf(harness).shardMap.shards.length === 2, 'the split', 10_000);
+  await harness.runUntil(() => multiRaftOf(harness).shardMap.shards.length === 2, 'the split', 10_000);
 });
 
 test('the first split finishes although its leader fails between its two steps', async () => {
   await using harness = await ShardedHarness.open({ seed: 6305, nodes: 3, splits: '' });
   await harness.runUntilDone(harness.cluster.lead(1));
-  const { lastIndex } = raftOf(harness).metaReplica;
+  const { lastIndex } = multiRaftOf(harness).metaReplica;
   const giveUp = new AbortController();
-  const splitting = assert.rejects(harness.cluster.split('5', { signal: giveUp.signal }));
-  await harness.runUntil(() => raftOf(harness).metaReplica.lastIndex > lastIndex, 'the first step');
+  const splitting = assert.rejects(harness.cluster.split('5', { signal: giveUp.signal }), { code: 'ERAFT_ABORTED' });
+  await harness.runUntil(() => multiRaftOf(harness).metaReplica.lastIndex > lastIndex, 'the first step');
   giveUp.abort();
   await harness.crash(1);
   await harness.runUntilDone(splitting);
-  await harness.runUntil(() => raftOf(harness).shardMap.shardOf('5')?.start === '5', 'the split', 20_000);
+  await harness.runUntil(() => multiRaftOf(harness).shardMap.shardOf('5')?.start === '5', 'the split', 20_000);
 });
 
 test('a rebuild whose node is down also repairs the shards that are split off before it returns', async () => {
   await using harness = await open();
-  (await divergeAndStall(harness))();
+  const resumeDisk = await divergeAndStall(harness);
+  resumeDisk();
   await harness.crash(3);
   await assert.rejects(harness.runUntilDone(harness.cluster.rebuild(SHARD, 3)), { code: 'ERAFT_BAD_REQUEST' });
   await harness.runUntilDone(harness.cluster.split('1', { force: true }));
   await harness.start(3);
-  const isRepaired = (key: string) => raftOf(harness).shardMap.shardOf(key)?.verdict?.diverged.length === 0;
+  const isRepaired = (key: string) => multiRaftOf(harness).shardMap.shardOf(key)?.verdict?.diverged.length === 0;
   await harness.runUntil(() => ['0', '2'].every(isRepaired), 'both rebuilds', 60_000);
 });
 
@@ -216,7 +219,7 @@ test('a decommissioning node shows in the status and on a new node, until a canc
 
 test('a node of the initial cluster learns of a removal from a snapshot', async () => {
   await using harness = await ShardedHarness.open({ seed: 6303, nodes: 3, splits: '' });
-  const { membership } = raftOf(harness);
+  const { membership } = multiRaftOf(harness);
   const { conf } = membership;
   const member = { ...(conf.members.get(3) ?? assert.fail()), decommission: { isForced: false } };
   const saved = membership.encodeWithSnapshotConf({ ...conf, members: new Map(conf.members).set(3, member) });

@@ -39,7 +39,7 @@ test('a duplicate of a large transaction receives all results', async () => {
   let sendsTwice = false;
   const kv = localClientOn(harness, 1, {
     handle(frame, from) {
-      // The client ignores the response to the first copy, whose request id it does not know.
+      // Bytes 8 to 11 are the request id. The client ignores the response to the first copy, whose id it does not know.
       if (sendsTwice && frame[0] === FRAME.write) service.handle(new Uint8Array(frame).fill(0x7f, 8, 12), from);
       service.handle(frame, from);
     },

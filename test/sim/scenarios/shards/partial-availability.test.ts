@@ -85,7 +85,7 @@ test('without a meta group quorum, a node is ready while any shard has a leader,
   await harness.runUntilDone(harness.sim.kvNode(4).ready(5_000));
   await harness.runFor(3_000);
   const { service } = harness.sim.kvNode(4);
-  // The meta group has no leader (id 0), but node 4 can reach the leader of some shard.
+  // The meta group has no leader, but node 4 can reach the leader of some shard.
   assert.deepEqual([service.leader, service.canReachLeader], [undefined, true]);
   assert.deepEqual([service.isShardLeaderless('0'), service.isShardLeaderless('9')], [true, false]);
   // The error must mention the shard's id and the unreachable replica 1, and match its section in the .golden file.

@@ -108,16 +108,19 @@ test('no key appears, vanishes or is seen to expire in a remote range before the
   const changes = [() => other.put('1b', ''), () => other.deleteRange({ prefix: '1b' }), () => other.get('1a')];
   for (const [i, change] of changes.entries()) {
     await harness.runUntilDone(other.put('1a', '', { ttlMs: 100 }));
+    // Delays the participant's read set, which is recognized by its size, and thus the commit point.
     const delayedCount = delayMessages(
       harness,
       [(from, frame) => isParticipantResponse(from, frame) && frame.length > 150],
       [300],
     );
+    // The range has '1' and '1a'. In the second round, it also has '1b'.
     const call = ifCount(kv, { prefix: '1' }, i === 1 ? 3 : 2, `8${i}`);
     await harness.runUntil(() => delayedCount() > 0, 'the read set');
     await harness.runFor(150);
     await harness.runUntilDone(other.put('2', 'outside the range', { timeoutMs: 50 }));
     await harness.runUntilDone<unknown>(change());
+    // The call in the range has waited for the transaction, whose write is therefore visible.
     assert.equal(await harness.runUntilDone(other.get(`8${i}`)), '');
     assert.ok(await harness.runUntilDone(call));
   }

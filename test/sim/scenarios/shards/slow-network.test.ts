@@ -4,6 +4,9 @@ import { test } from 'node:test';
 import { diagnose } from '../../../../ts/doctor/diagnose.js';
 import { ShardedHarness } from '../../../support/simulated/sharded-harness.js';
 
+/** With two split keys, there are three shards and the meta group. */
+const GROUP_COUNT = 4;
+
 function leaderships({ sim }: ShardedHarness): { node: number; group: number; term: number }[] {
   return sim.ids.flatMap((node) =>
     (sim.node(node).multiRaft?.replicas ?? [])
@@ -29,7 +32,7 @@ test('a node with a slow network gives up all leaderships, does not get them bac
   setDelay(harness, (from) => (from === slowNode ? 600 : 1));
   await harness.runFor(25_000);
   const settled = leaderships(harness);
-  assert.equal(settled.filter(({ node }) => node !== slowNode).length, 4, JSON.stringify(settled));
+  assert.equal(settled.filter(({ node }) => node !== slowNode).length, GROUP_COUNT, JSON.stringify(settled));
   const findings = await slowNetworkFindings(harness, harness.sim.leader());
   assert.deepEqual(findings, [`The network of node ${slowNode} is slow`]);
   await harness.runFor(10_000);
@@ -71,7 +74,7 @@ test('a node with a slow disk gives up all leaderships, and does not get them ba
   const slowNode = harness.sim.leader();
   await writeFor(harness, 25_000, [slowNode]);
   const settled = leaderships(harness);
-  assert.equal(settled.filter(({ node }) => node !== slowNode).length, 4, JSON.stringify(settled));
+  assert.equal(settled.filter(({ node }) => node !== slowNode).length, GROUP_COUNT, JSON.stringify(settled));
   await writeFor(harness, 10_000, []);
   assert.deepEqual(leaderships(harness), settled);
 });

@@ -71,7 +71,8 @@ test('reads see the puts and deletes of a committed transaction whose keys are s
   await harness.runUntilDone(Promise.all(['1b', '1d', '1f'].map((key) => harness.textKv.put(key, 'old'))));
   const coordinatorClient = localClientOn(harness, 3);
   await harness.runUntilDone(coordinatorClient.get('1')); // Loads the shard map.
-  // The transaction's writes, which take two chunks, stop reaching node 1. Snapshot steps carry them in base64.
+  // Drops the frames that bring the transaction's writes, in two chunks, to node 1, so that its keys stay locked. The
+  // steps of a snapshot carry the same writes in base64, so they do not match and are delivered.
   harness.sim.hub.faultModel = (_from, to, frame) => {
     const bytes = Buffer.from(frame);
     const isResolve = to === 1 && bytes.includes('xxxxxxxx') && bytes.includes('1c') && !bytes.includes('on node 3');
