@@ -1,7 +1,9 @@
-// Backups and on-demand snapshots on a simulated cluster: their content, request forwarding, and the limit on
-// concurrent backups. A client chooses a `backupId` and downloads the backup in numbered chunks: requesting chunk 0
-// starts it, and an empty chunk marks its end. A node serves at most eight backups at a time, and may evict one that
-// has been idle for 2 s. A request for an unknown or evicted backup fails with ERAFT_SNAPSHOT_LOST.
+// Backups on a simulated cluster (their content, request forwarding, and the limit on concurrent backups), and
+// compaction requests.
+//
+// A client chooses a `backupId` and downloads the backup in numbered chunks: requesting chunk 0 starts it, and an empty
+// chunk marks its end. A node serves at most eight backups at a time, and may evict one that has been idle for 2 s. A
+// request for an unknown or evicted backup fails with ERAFT_SNAPSHOT_LOST.
 import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -21,8 +23,8 @@ import { FrameClient, Simulation } from '../../support/simulated/simulation.js';
 import { requestChunk, sendRequest } from './backup-client.js';
 
 /**
- * A backup has the format of a snapshot file. Returns the revision (the number of the last command) that it includes,
- * or 0 if the file is not a snapshot.
+ * A backup has the format of a snapshot file. Returns the last revision that it includes, or 0 if the file is not a
+ * snapshot.
  */
 async function snapshotRevision(bytes: Uint8Array): Promise<number> {
   const directory = mkdtempSync(join(tmpdir(), 'eraft-backups-'));
@@ -35,7 +37,7 @@ async function snapshotRevision(bytes: Uint8Array): Promise<number> {
   }
 }
 
-test('a backup from a follower includes every acknowledged write, and other nodes forward requests for its parts', async () => {
+test('a backup from a follower includes every acknowledged write, and other nodes forward requests for its chunks', async () => {
   await using sim = await Simulation.start({ seed: 301 });
   const client = new FrameClient(sim);
   const leader = sim.waitForLeader();

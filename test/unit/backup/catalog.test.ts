@@ -56,7 +56,7 @@ test('a new chain and a long pause are gaps, but a periodic full backup and idle
   assert.deepEqual(await filesAt(target, 50), ['full 40', 'to 50']);
 });
 
-test('points that follow a running upload are restorable once it ends, and no damage until then', async () => {
+test('points that follow a running upload are not defects, and are restorable once the upload ends', async () => {
   const { target, writer } = await withChains([1]);
   const first = writer.pointAt(10);
   await writer.addIncrement(writer.pointAt(20), first, { isProvisional: true });
@@ -99,7 +99,7 @@ test('retention keeps the chain that was made last, whatever the clock says', as
 
 test('a chain from the future, which a wrong clock has written, expires with its neighbours', async () => {
   const { chains } = (await survey((await withChains([10], [9e9], [20], [30])).target)).index;
-  assert.equal(retainedChains(chains, 25, 40)?.oldest.full.point.timeMs, 20);
+  assert.equal(retainedChains(chains, /* cutoffMs */ 25, /* nowMs */ 40)?.oldest.full.point.timeMs, 20);
 });
 
 test('retention keeps what the branch of a second leader needs', async () => {
@@ -117,8 +117,11 @@ test('a deletion that is interrupted at any step leaves complete chains, and tou
     await new LocationWriter(target, { historyId: '0000000b' }).addPoints([5]);
     const deleteOldChain = () => new Catalog(target).deleteRange('0000000a', { end: 5 }, async () => true);
     let remaining = deletions;
-    target.intercept = (operation) => assert.ok(operation !== 'delete' || remaining-- !== 0);
-    await assert.rejects(deleteOldChain());
+    const interruption = new Error('injected');
+    target.intercept = (operation) => {
+      if (operation === 'delete' && remaining-- === 0) throw interruption;
+    };
+    await assert.rejects(deleteOldChain(), interruption);
     assert.deepEqual((await survey(target)).index.defects, []);
     await deleteOldChain();
     assert.deepEqual(await storedTimes(target), [5, 40]);
@@ -155,8 +158,9 @@ test('a point is flagged if one that was made before it is after the requested t
 
 test('a lease that expires in the far future is ignored', async () => {
   const target = new MemoryTarget();
+  // A lease's name holds the leased sequence number and the expiry time in milliseconds.
   for (const name of ['1.999999999.x', '2.1000.x']) target.objects.set(`eraft.reader.${name}`, new Uint8Array(0));
-  assert.equal(await lowestLeasedSequence(target, 0), 2);
+  assert.equal(await lowestLeasedSequence(target, /* nowMs */ 0), 2);
 });
 
 test('a reader holds a lease on its chain, and works without write access', async () => {

@@ -126,7 +126,6 @@ test('a backup that times out on a shard without a quorum names the shard in its
   // `remoteShard` loses its quorum, and so may other shards on these two nodes.
   for (const id of remoteShard.nodes.slice(0, 2)) await sim.crash(id);
   for (let chunkIndex = 0; ; chunkIndex++) {
-    // `node: 0` lets the node that receives the request create the backup.
     const response = await sendRequest(
       sim,
       backupNode,

@@ -8,7 +8,11 @@ test('stalled reads delay the others only once', async () => {
   const clock = new VirtualClock();
   const pacer = new FanOutPacer<number>(clock);
   let startedCount = 0;
-  for (let i = 0; i < 100; i++) pacer.add(1, (end) => startedCount++ >= 4 && clock.after(1, () => end(MiB)));
+  // The pacer starts four reads at first. These never end, and each later read takes 1 ms.
+  const stalledCount = 4;
+  for (let i = 0; i < 100; i++)
+    pacer.add(/* key */ 1, (end) => startedCount++ >= stalledCount && clock.after(1, () => end(MiB)));
+  // The pacer waits 1 s for stalled reads, so this is too short for a second wait.
   await clock.advance(1_500);
   assert.equal(startedCount, 100);
 });

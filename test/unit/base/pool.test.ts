@@ -112,7 +112,7 @@ test('a full pool evicts only as many stalled holdings as necessary, and spares 
 });
 
 test('the user that holds the most loses its largest holding', () => {
-  const pool = new EvictingPool<Client>(100, new EvictLargest(0, () => 0));
+  const pool = new EvictingPool<Client>(100, new EvictLargest(/* exemptBytesMax */ 0, /* tolerance */ () => 0));
   const { hold, evicted } = holdingsOf(pool);
   const eve = { fairShare: {} };
   hold('admin', 40);
@@ -123,7 +123,7 @@ test('the user that holds the most loses its largest holding', () => {
 });
 
 test('one holding at a time may exceed the capacity', () => {
-  const pool = new EvictingPool<Client>(100, new EvictLargest(500, () => 0));
+  const pool = new EvictingPool<Client>(100, new EvictLargest(/* exemptBytesMax */ 500, /* tolerance */ () => 0));
   const { hold, evicted } = holdingsOf(pool);
   hold('first', 500);
   hold('small', 90);
@@ -139,6 +139,7 @@ test('holdings that wait for the node are spared, but cannot keep a pool full', 
   const clock = new ProcessClock(time);
   const pool = new EvictingPool<Client>(100, new EvictStalled({ bytes: 10, periodMs: 1_000 }, clock));
   const { hold, evicted } = holdingsOf(pool);
+  // Waiting holdings are spared up to 1/16 of the capacity, which covers only the first of these.
   for (const name of ['first', 'second']) hold(name, 5, { waitsForNode: () => true });
   hold('stalled', 100);
   time.runTo(1_500);

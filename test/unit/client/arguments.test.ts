@@ -85,14 +85,21 @@ for (const [method, args, expected] of INVALID_CALLS) {
 
 test('a scan with invalid options rejects when iteration starts', async () => {
   const { kv } = createFixture();
-  for (const options of [5, { limit: -1 }, { pageBytes: 0 }, { gt: 1 }, { reverse: 'yes' }, { consistency: 1 }]) {
+  for (const [options, errorClass] of [
+    [5, TypeError],
+    [{ limit: -1 }, RangeError],
+    [{ pageBytes: 0 }, RangeError],
+    [{ gt: 1 }, TypeError],
+    [{ reverse: 'yes' }, TypeError],
+    [{ consistency: 1 }, TypeError],
+  ] as const) {
     const scan = kv.scan(options as never);
     await assert.rejects(async () => {
       for await (const _ of scan);
-    });
+    }, errorClass);
     await assert.rejects(async () => {
       for await (const _ of scan.pages());
-    });
+    }, errorClass);
   }
 });
 

@@ -85,7 +85,7 @@ test('an assertion that fails in a microtask rejects the Redis request that was 
     new Promise((_, reject) => {
       const waiting = request(reject);
       sequence.add(waiting);
-      waiting.order = first.order; // The bug.
+      waiting.order = first.order; // The injected bug: two requests have the same position in the sequence.
     }),
   );
   sequence.endDelay(first);

@@ -16,10 +16,15 @@ import { FakeCluster } from '../../support/client/fake-cluster.js';
 import { createFixture, createFixtureFor, TEST_LIMITS, type Tracked, track } from './fake-transport.js';
 import { errorSummary } from './outcome-helpers.js';
 
+const ONE_BATCH_IN_FLIGHT = { ...TEST_LIMITS, inflightBatchesMax: 1 };
+
 const statesOf = (calls: Tracked<unknown>[]) => [...new Set(calls.map(({ state }) => state))];
 
-/** Returns a client of two shards, with one write per batch. `serve` answers one request for the key 'a' per second. */
-async function slowCluster(waitsInQueue = true, limits = TEST_LIMITS, batchCommandsMax = 1) {
+/**
+ * Returns a client of two shards, by default with one write per batch. `serve` answers one request per second for the
+ * shard of the key 'a'. The shard of 'z' never answers.
+ */
+async function slowCluster({ waitsInQueue = true, limits = TEST_LIMITS, batchCommandsMax = 1 } = {}) {
   const fixture = createFixtureFor(new FakeCluster(), { waitsInQueue });
   const { kv, model, transport, clock } = fixture;
   model.split('m');
@@ -108,7 +113,7 @@ const TIMED_CALLS: Record<string, (kv: Client, options: { timeoutMs: number }) =
 
 for (const [name, start] of Object.entries(TIMED_CALLS))
   test(`${name} fails at its explicit timeout, although its queue advances`, async () => {
-    const { kv, clock, serve, appendMany } = await slowCluster(true, TEST_LIMITS, /* batchCommandsMax */ 3);
+    const { kv, clock, serve, appendMany } = await slowCluster({ batchCommandsMax: 3 });
     const backlog = appendMany().flatMap((append, minRevision) => [append, track(kv.get('a', { minRevision }))]);
     const call = track(start(kv, { timeoutMs: 3_500 }));
     await serve(3);
@@ -146,7 +151,7 @@ test('close() waits for calls with a long explicit timeout while their queue adv
 });
 
 test("a listener's client keeps fixed deadlines", async () => {
-  const { serve, appendMany } = await slowCluster(/* waitsInQueue */ false);
+  const { serve, appendMany } = await slowCluster({ waitsInQueue: false });
   const appends = appendMany();
   await serve(5);
   assert.deepEqual(statesOf(appends.slice(5)), ['rejected']);
@@ -244,7 +249,7 @@ test('a lock renewal overtakes a backlog of writes, but an unlock does not', () 
 
 test('an unlock waits behind a backlog that advances, also on close', async () => {
   for (const closes of [false, true]) {
-    const { kv, held, serve, appendMany } = await slowCluster(true, { ...TEST_LIMITS, inflightBatchesMax: 1 });
+    const { kv, held, serve, appendMany } = await slowCluster({ limits: ONE_BATCH_IN_FLIGHT });
     appendMany();
     const controller = new AbortController();
     track(kv.lock('b', { signal: controller.signal }));
@@ -259,7 +264,7 @@ test('an unlock waits behind a backlog that advances, also on close', async () =
 });
 
 test('a shard whose last answer reported a split does not count as unresponsive', async () => {
-  const { kv, model, transport, clock, serve } = await slowCluster(true, { ...TEST_LIMITS, inflightBatchesMax: 1 });
+  const { kv, model, transport, clock, serve } = await slowCluster({ limits: ONE_BATCH_IN_FLIGHT });
   const hold = transport.actionFor;
   transport.actionFor = createFixture().transport.actionFor;
   model.split('t');

@@ -27,7 +27,7 @@ test('dates, integers, numbers and bytes are read as they were written', () => {
   );
 });
 
-test('what would change is rejected, and JSON names the codec that accepts a Date', async () => {
+test('the CBOR codec rejects values that it could not read back, and cannot be used for keys', async () => {
   await using store = await openMemoryStore();
   const cycle: unknown[] = [];
   cycle.push(cycle);
@@ -42,6 +42,10 @@ test('what would change is rejected, and JSON names the codec that accepts a Dat
     { '\ud800': 1 },
   ])
     await assert.rejects(store.as('utf8', codec).put('key', value), TypeError);
-  for (const at of [new Date(), 1n]) await assert.rejects(store.as('utf8', 'json').put('key', { at }), /codecs\.cbor/);
   assert.throws(() => store.as(codec, 'utf8'), TypeError);
+});
+
+test('the JSON encoding rejects a Date or a bigint with an error that names the CBOR codec', async () => {
+  await using store = await openMemoryStore();
+  for (const at of [new Date(), 1n]) await assert.rejects(store.as('utf8', 'json').put('key', { at }), /codecs\.cbor/);
 });

@@ -40,8 +40,8 @@ export class FakeTransport<M extends FrameHandler = GroupModel> implements Clien
   limits: TransportLimits = TEST_LIMITS;
   /** Copies of all frames that the client has sent. */
   readonly sent: Buffer[] = [];
-  /** The leaders that the client has asked to connect to. Id 0 records a `reportNoLeader` call. */
-  readonly followedLeaders: { id: number; address: string }[] = [];
+  /** The leaders that the client has asked to connect to. `undefined` records a `reportNoLeader` call. */
+  readonly followedLeaders: ({ id: number; address: string } | undefined)[] = [];
   /** The errors with which the client has aborted the connection by calling `fail`. */
   readonly failures: EraftError[] = [];
   closed = false;
@@ -130,7 +130,7 @@ export class FakeTransport<M extends FrameHandler = GroupModel> implements Clien
   }
 
   reportNoLeader(): void {
-    this.followedLeaders.push({ id: 0, address: '' });
+    this.followedLeaders.push(undefined);
   }
 
   fail(reason: EraftError): void {

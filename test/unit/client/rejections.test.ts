@@ -5,7 +5,10 @@ import { EraftError } from '../../../ts/base/errors.js';
 import { actionAfterRejection } from '../../../ts/client/writes/pipeline.js';
 
 const GROUP = 1;
-/** An error, and the actions for a batch that is not in doubt, one in doubt, and one whose session has expired. */
+/**
+ * An error's code and details, and the actions for a batch that is not in doubt, one in doubt, and one whose session
+ * has expired. A batch is *in doubt* if an earlier copy of it may have reached the log.
+ */
 const CASES = [
   ['ERAFT_SEQUENCE_GAP', {}, 'resend-in-order', 'resend-in-order', 'resend-in-order'],
   ['ERAFT_WRONG_SHARD', {}, 'reroute', 'retry', 'reroute'],
@@ -23,7 +26,7 @@ const CASES = [
 for (const [code, details, usual, inDoubt, expired] of CASES)
   test(`${code} ${JSON.stringify(details)} leads to ${usual}, or to ${inDoubt} for a batch in doubt`, () => {
     const error = new EraftError(code, 'rejected', details);
-    assert.equal(actionAfterRejection(error, GROUP, false, false), usual);
-    assert.equal(actionAfterRejection(error, GROUP, true, false), inDoubt);
-    assert.equal(actionAfterRejection(error, GROUP, false, true), expired);
+    assert.equal(actionAfterRejection(error, GROUP, /* wasInDoubt */ false, /* isSessionExpired */ false), usual);
+    assert.equal(actionAfterRejection(error, GROUP, /* wasInDoubt */ true, /* isSessionExpired */ false), inDoubt);
+    assert.equal(actionAfterRejection(error, GROUP, /* wasInDoubt */ false, /* isSessionExpired */ true), expired);
   });

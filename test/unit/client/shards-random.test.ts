@@ -5,7 +5,7 @@
 // return a stale shard map. At the end, all delayed requests are delivered. The combined log of all shards then shows,
 // for each key, how often and in which order its writes were applied.
 //
-// A second test also locks and unlocks keys, so that the writes use every lane and state of the write pipeline.
+// A second test also locks and unlocks keys, so that the writes use every lane (see `LANE` in ts/client/pipeline.ts).
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

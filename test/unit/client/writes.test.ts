@@ -196,11 +196,11 @@ test('a batch holds at most 16 deleteRange commands', async () => {
   assert.deepEqual(commandCounts, [16, 16, 8]);
 });
 
-test('while the send window is full, new writes are merged into one batch', async () => {
+test('at the limit on batches in flight, new writes are merged into one batch', async () => {
   const { kv, transport, clock, model } = createFixture();
   void kv.put('first', '');
   await clock.runUntilIdle();
-  // Withhold responses, so that the send window of eight unanswered batches fills. Two frames were sent before.
+  // Withhold responses, so that the limit of eight batches in flight is reached. Two frames were sent before.
   transport.actionFor = () => 'hold';
   const puts = [];
   for (let i = 0; i < 20; i++) {

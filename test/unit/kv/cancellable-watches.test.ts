@@ -11,6 +11,7 @@ const WATCH_COUNT = 16_384;
 /** Returns the integer that has the given unseeded hash in V8, by undoing each step of that hash. */
 function integerWithHash(hash: number): number {
   const unshift = (value: number, bits: number): number => (value === 0 ? 0 : value ^ unshift(value >>> bits, bits));
+  // The hash multiplies by 32,767, 5 and 2,057. The constants below are their inverses modulo 2^32, in reverse order.
   const middle = unshift(Math.imul(unshift(hash, 16), 0xc8de_0639), 4);
   return Math.imul(unshift(Math.imul(middle, 0xcccc_cccd), 12) + 1, 0xbfff_7fff) >>> 0;
 }

@@ -1,5 +1,5 @@
 // The cluster id is random, is set by a log entry, is the same on all nodes, and never changes. A cluster has *formed*
-// once that entry is applied. Until then, a node reports the id as ''.
+// once that entry is applied. Until then, a node has no cluster id.
 //
 // A client's first frame, the *hello*, may name the cluster that it expects. The node responds with a *welcome* or an
 // error. The first byte of a frame is its kind.
@@ -14,6 +14,7 @@ import { FrameClient, Simulation } from '../../support/simulated/simulation.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
+/** Returns '' if the node has no cluster id yet. */
 const clusterIdOf = (sim: Simulation, id: number): string => sim.kvNode(id).clusterId ?? '';
 
 /**

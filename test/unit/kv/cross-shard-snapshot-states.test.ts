@@ -63,7 +63,12 @@ const COORDINATOR: [
     completed({ shards: [left], locks: [lock, unreadLock] }, { shards: [right] }),
     [probingCoordinators, probe(30)],
   ],
-  ['a gap fails the attempt', probing, completed({ shards: [left] }, { shards: [{ ...right, end: '70' }] }), [failed]],
+  [
+    'the attempt fails if the shards do not cover the ranges',
+    probing,
+    completed({ shards: [left] }, { shards: [{ ...right, end: '70' }] }),
+    [failed],
+  ],
   [
     'several groups need a barrier',
     probingCoordinators,

@@ -16,7 +16,6 @@ const assertGolden = goldenFile(import.meta.url);
 const DUPLICATE_NODE_ERROR: PeerError = {
   source: 'peer',
   code: 'ERAFT_DUPLICATE_NODE',
-  // Used only by errors about an unexpected data directory.
   reason: 'two processes run as replica 2',
   isAuthenticated: true,
 };

@@ -354,7 +354,7 @@ test('when nodes restart after voting but with empty logs, the first write still
   // `tracker.meta.image` is the simulator's copy of the Raft state and log that a node has written for group 1.
   const allHaveVoted = (): boolean => sim.ids.every((id) => sim.node(id).tracker.meta.image.durableHardState.term > 0);
   // Lose half of the messages on all links. That delays the first append, so some logs are still empty after the vote.
-  for (const id of sim.ids) for (const other of sim.ids) if (id !== other) sim.hub.lossRate = 0.5;
+  sim.hub.lossRate = 0.5;
   sim.runUntil(allHaveVoted, 'all nodes to persist a vote');
   const emptyLogNodes = sim.ids.filter((id) => sim.node(id).tracker.meta.image.log.length === 0);
   for (const id of sim.ids) await sim.crash(id);

@@ -15,20 +15,19 @@ import { FrameClient, Simulation } from '../../support/simulated/simulation.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
-/**
- * Delivers a Raft message to the node `message.to`. Returns the error text, or an empty string if the node accepts the
- * message.
- */
+const ACCEPTED = 'accepted';
+
+/** Delivers a Raft message to the node `message.to`. Returns the error text with its numbers masked, or `ACCEPTED`. */
 function deliver(sim: Simulation, message: Message): string {
   const frame = encodeRaftFrame([{ group: 1, message, recordBytes: 0 }]);
   try {
     sim
       .node(message.to)
       .peerEvents?.onFrame(message.from, PEER_FRAME.raft, frame.subarray(PEER_PREFIX_BYTES), new Uint8Array(0));
-    return '';
+    return ACCEPTED;
   } catch (error) {
     assert.ok(EraftError.is(error) && error.code === 'ERAFT_BAD_REQUEST', String(error));
-    return error.message;
+    return maskNumbers(error.message);
   }
 }
 
@@ -51,7 +50,7 @@ test('a message with the maximum term is rejected, and later elections still suc
     { type: 'timeoutNow', ...header },
   ];
   // In these labels, "the last term" is `maxTerm`.
-  for (const message of messages) assertGolden(`${message.type} of the last term`, maskNumbers(deliver(sim, message)));
+  for (const message of messages) assertGolden(`${message.type} of the last term`, deliver(sim, message));
   await sim.crash(leader);
   const newLeader = sim.waitForLeader(sim.ids.filter((id) => id !== leader));
   assert.ok((sim.node(newLeader).raft?.term ?? maxTerm) < 100);
@@ -68,19 +67,15 @@ test('a message that contradicts the state of the leader is rejected, and the le
     const reply = { ...header, index: 0, health: 'healthy' } as const;
     assertGolden(
       'heartbeat to the leader of its term',
-      maskNumbers(deliver(sim, { type: 'heartbeat', ...header, session: 9, commit: 0, compactionLimit: 0 })),
+      deliver(sim, { type: 'heartbeat', ...header, session: 9, commit: 0, compactionLimit: 0 }),
     );
-    assertGolden(
-      'reply in an unknown session',
-      maskNumbers(deliver(sim, { type: 'heartbeatReply', ...reply, session: 2 ** 50 })),
-    );
+    assertGolden('reply in an unknown session', deliver(sim, { type: 'heartbeatReply', ...reply, session: 2 ** 50 }));
     // The leader numbers its sessions from 1, so its followers have sessions 1 and 2. A reply in the other follower's
     // session is ignored. The error text is checked for every rejection, and whenever the session number equals the
     // sender's id.
     for (const session of [1, 2]) {
-      const rejection = deliver(sim, { type: 'heartbeatReply', ...reply, session, index: 1_000 });
-      if (session === from || rejection !== '')
-        assertGolden('acknowledgement of an unsent index', maskNumbers(rejection));
+      const result = deliver(sim, { type: 'heartbeatReply', ...reply, session, index: 1_000 });
+      if (session === from || result !== ACCEPTED) assertGolden('acknowledgement of an unsent index', result);
     }
   }
   assert.equal(sim.node(leader).failure, null);
@@ -111,7 +106,7 @@ test('an append that contradicts a committed entry stops only that replica', asy
   const from = sim.waitForLeader();
   const to = sim.ids.find((id) => id !== from) ?? 0;
   sim.run(500);
-  sim.node(to).hasAlteredData = true;
+  sim.node(to).hasAlteredData = true; // The simulator would otherwise report the conflict as a bug.
   const term = (sim.node(to).raft?.term ?? 0) + 1;
   const leaderFields = { session: 1, commit: 0, compactionLimit: 0 };
   deliver(sim, { type: 'append', from, to, term, ...leaderFields, index: 1, logTerm: term, entries: [], last: 1 });

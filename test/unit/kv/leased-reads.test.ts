@@ -148,6 +148,7 @@ test('a holder that received the last entry late returns the TTL by the clock of
   }
   const { forwarded } = messagesOf(() => {
     const response = client.call(follower, readFrame(['a']));
+    // Of the 60 s, three have passed while the follower was down, and one since its restart.
     assert.equal(response.kind === 'values' && Math.round((response.lastTtlMs ?? 0) / 1_000), 56);
   });
   assert.equal(forwarded, 0);

@@ -48,7 +48,7 @@ for (const seed of seeds(501, 502, 503, 504, 505, 506)) {
     await sim.node(damaged).stop();
     assert.notEqual(sim.node(damaged).injectBitRot(seed), '');
     await sim.start(damaged);
-    assert.equal(sim.node(damaged).bitRot, '', 'the simulator accepts no refusal to start');
+    assert.equal(sim.node(damaged).bitRot, '', 'recovery must find the corruption and begin the repair');
     assertMentions(statusProblem(sim, damaged), corruptionOf(sim, damaged));
     assert.equal(sim.kvNode(damaged).metrics().logDamaged, 1);
     sim.runUntil(() => statusProblem(sim, damaged) === '', 'log repair to finish');
@@ -102,7 +102,7 @@ for (const [label, learners] of [
     const mask = (message: string): string => message.replace(/Cause: .*(?=\. Next step)/, 'Cause: <damage>');
     for (let start = 0; start < 2; start++) {
       await assert.rejects(node.start(), goldenError(label, 'ERAFT_DATA_DAMAGED', { mask }));
-      // The simulator accepts the refusal only in this state, which it derives from the disk.
+      // The simulator must still record the bit rot as unrepaired. Otherwise it would take the refusal for a bug.
       assert.deepEqual([node.bitRot, node.repairing], [bitRot, false]);
     }
   });
@@ -155,7 +155,8 @@ test('a node that loses power just after its repair from a rollback is not repai
   await node.start();
   const isRepairing = (): boolean => node.multiRaft?.cluster.isRepairingLog === true;
   sim.runUntil(isRepairing, 'the rollback to be detected');
-  // Background writes that are requested after this point never complete.
+  // Advance from event to event, so that the power fails right after the one that ends the repair, before any
+  // asynchronous write that it has requested completes.
   while (isRepairing()) sim.run(sim.time.nextDueAt - sim.time.now());
   await node.crash();
   await node.start();

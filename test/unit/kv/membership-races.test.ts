@@ -2,8 +2,8 @@
 // cluster permanently unavailable.
 //
 // In a membership request, `voters` sets the target number of voters, and `lead` transfers leadership. A node joins as
-// a learner, which is promoted while there are fewer voters than the target (3 by default). `service.leader` is the
-// node to which a node redirects its clients.
+// a learner, which is promoted while there are fewer voters than the target (3 by default). A node redirects its
+// clients to `service.leaderNotice.target`.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { toBuildInfo } from '../../../ts/base/feature-level.js';

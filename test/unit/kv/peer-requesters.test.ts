@@ -15,6 +15,8 @@ test('large replies to forwarded writes wait for a slow peer up to a limit, and 
     const frame = encodeFrame(FRAME.writeReply, /* group */ 1, id, /* deadlineMs */ 0, new Uint8Array(bytes));
     requesters.create(/* node */ 2, id).reply(frame);
   }
+  // The first reply fills the send queue. The next eight wait, and reach the limit of 64 MiB. The last two are replaced
+  // with errors, which are small and are sent at once.
   assert.deepEqual(
     sent.map(({ kind }) => kind),
     [FRAME.writeReply, FRAME.error, FRAME.error],

@@ -125,6 +125,7 @@ test('the plain writes of one user leave room in the pool for other users', asyn
     client.send(leader, put());
     sim.run(100);
   });
+  // The first user may hold three quarters of the pool. The second user has sent one write.
   assert.equal(outcomes.filter((outcome) => outcome === 'written').length, 0.75 * WRITES_MAX + 1);
 });
 

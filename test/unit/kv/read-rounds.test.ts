@@ -4,13 +4,13 @@ import { mock, test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
 import { Admission } from '../../../ts/multiraft/membership/admission.js';
 import { Scheduler } from '../../../ts/multiraft/scheduler.js';
-import { PEER_FRAME } from '../../../ts/proto/peer-frames.js';
+import { KIND_OFFSET, PEER_FRAME } from '../../../ts/proto/peer-frames.js';
 import { errorCodeOrKind, putFrame, readFrame } from '../../support/simulated/frames.js';
 import { FrameClient, Simulation } from '../../support/simulated/simulation.js';
 
-const isReadRounds = (frame: Uint8Array): boolean => frame[12] === PEER_FRAME.readRounds;
+const isReadRounds = (frame: Uint8Array): boolean => frame[KIND_OFFSET] === PEER_FRAME.readRounds;
 
-/** The key 'k' is applied everywhere. The last read has just shown the leader which follower is faster. */
+/** Starts a cluster that stores the key 'k'. `recipients` collects the nodes to which the leader sends read rounds. */
 async function start(seed: number) {
   const sim = await Simulation.start({ seed });
   const leader = sim.waitForLeader();

@@ -57,5 +57,6 @@ for (const [thread, runTurn] of Object.entries(TURNS))
       runTurn(() => count * msPerMiss, miss);
       return count;
     };
+    // A turn's budget lasts 8 ms (`TURN_BYTES / READ_BYTES_PER_MS`), which two misses of 4 ms use up.
     assert.deepEqual([missesInTurn(4), missesInTurn(0.01)], [2, READ_COUNT]);
   });

@@ -169,7 +169,7 @@ test('a read does not return a key that a jump of the wall clocks has expired du
   await using sim = await Simulation.start({ seed: 11 });
   const { send, finishDeletion } = startDeletion(sim, /* ttlMsOfA */ 600_000);
   for (const id of sim.ids) sim.node(id).wallClock.errorMs = 3_600_000;
-  sim.run(3_000); // the leader commits a no-op entry that credits the hour
+  sim.run(3_000); // the leader commits an entry that adds the hour to TTL time
   const read = send(readFrame(['a']));
   finishDeletion();
   assert.deepEqual(read(), [undefined]);

@@ -4,14 +4,14 @@ import { test } from 'node:test';
 import { PlainReadExecutor } from '../../../ts/kv/reads/plain-reads.js';
 import { COMMAND, encodeSingleCommand } from '../../../ts/proto/command-batch.js';
 import { META_GROUP } from '../../../ts/proto/frame.js';
-import { PEER_FRAME } from '../../../ts/proto/peer-frames.js';
+import { KIND_OFFSET, PEER_FRAME } from '../../../ts/proto/peer-frames.js';
 import { type DecodedResponse, errorCodeOrKind, putFrame, readFrame } from '../../support/simulated/frames.js';
 import { joinNode } from '../../support/simulated/membership.js';
 import { base64, replicaOn, requestPlacement, runUntilAsync, withGroup } from '../../support/simulated/shards.js';
 import { FrameClient, Simulation } from '../../support/simulated/simulation.js';
 import { isReadRoundMessage, TestCluster } from '../raft/harness.js';
 
-const isReadRounds = (frame: Uint8Array): boolean => frame[12] === PEER_FRAME.readRounds;
+const isReadRounds = (frame: Uint8Array): boolean => frame[KIND_OFFSET] === PEER_FRAME.readRounds;
 
 function valuesOrCode(response: DecodedResponse | undefined): unknown {
   assert.ok(response);
@@ -85,7 +85,7 @@ test('a leader does not quiesce if it has started a transfer while its followers
   let leader = 0;
   sim.hub.faultModel = (from, _to, frame) => {
     if (/"type":"quiesce","group":3/.test(Buffer.from(frame).toString('latin1'))) leader = from;
-    return { delays: leader !== 0 && frame[12] === PEER_FRAME.raft ? [] : [2], inOrder: true };
+    return { delays: leader !== 0 && frame[KIND_OFFSET] === PEER_FRAME.raft ? [] : [2], inOrder: true };
   };
   sim.runUntil(() => leader !== 0, 'the request to quiesce');
   const replica = replicaOn(sim, leader, 3) ?? assert.fail();

@@ -329,8 +329,7 @@ test('a delayed request to create a replica does not recreate a removed replica'
   const [leader, other, formerMember] = await createTwoShards(sim);
   const oldReplica = replicaOn(sim, formerMember, 2);
   assert.ok(oldReplica !== undefined);
-  // In a child shard's first configuration, `parent` is the id of the parent shard. Zero imitates a later
-  // configuration.
+  // Only a child shard's first configuration has `isInherited`. Clearing it imitates a later configuration.
   const conf = Buffer.from(encodeGroupConf({ ...oldReplica.conf, isInherited: undefined })).toString('base64');
   const { id: replicaId } = oldReplica.inspect().raft;
   const { confIndex: index } = oldReplica;

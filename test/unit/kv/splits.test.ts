@@ -5,6 +5,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeRegisterFrame, stampRequest } from '../../../ts/proto/command-batch.js';
 import { FRAME, stampNeighbor } from '../../../ts/proto/frame.js';
+import { BATCH_STATUS } from '../../../ts/proto/result-batch.js';
 import { encodeScanRequest, SNAPSHOT } from '../../../ts/proto/scan-frames.js';
 import { errorCodeOrKind, putFrame, readFrame } from '../../support/simulated/frames.js';
 import { base64, requestPlacement, runUntilAsync, withGroup } from '../../support/simulated/shards.js';
@@ -43,8 +44,8 @@ test('after a split, both shards are served, and each rejects the keys of the ot
     );
     assert.equal(errorCodeOrKind(client.call(id, withGroup(2, readFrame(['x'])))), 'ERAFT_WRONG_SHARD');
     const misrouted = client.call(id, withGroup(3, putFrame([{ key: 'a', value: '3' }])));
-    // 'written' is the kind of every write response, even a rejection. Status 5 is BATCH_STATUS.wrongShard.
-    assert.deepEqual([misrouted.kind, misrouted.kind === 'written' && misrouted.status], ['written', 5]);
+    // 'written' is the kind of every write response, even a rejection.
+    assert.equal(misrouted.kind === 'written' ? misrouted.status : misrouted, BATCH_STATUS.wrongShard);
     assert.equal(errorCodeOrKind(client.call(id, withGroup(3, putFrame([{ key: 'y', value: `${id}` }])))), 'written');
   }
 });

@@ -17,13 +17,13 @@ import { emptyWriteSet } from '../../../ts/proto/txn.js';
 const lockName = (letter: string): string => letter.repeat(16);
 
 /** Returns the result of a prepare or fetch step. */
-function keySet(letter: string, keyCount: number, size = 24) {
+function readSetOf(letter: string, keyCount: number, size = 24) {
   const readSet = { name: lockName(letter), keyCount, revision: 7, bytes: Buffer.alloc(size), fetch: undefined };
   return { type: 'readSet', readSet } as const;
 }
 
 /** Returns a read set whose last key has more pages. */
-function withFetch({ type, readSet }: ReturnType<typeof keySet>) {
+function withFetch({ type, readSet }: ReturnType<typeof readSetOf>) {
   return { type, readSet: { ...readSet, fetch: Buffer.alloc(16) } };
 }
 
@@ -39,16 +39,16 @@ function describeEffect(effect: AttemptEffect): string {
 const EVENTS = {
   next: { type: 'requestNext' },
   '1 grants': { type: 'lockedLocally', group: 1 },
-  '2 grants': { type: 'prepared', group: 2, result: keySet('A', 2) },
-  '2 grants one key': { type: 'prepared', group: 2, result: keySet('B', 1) },
-  '2 grants one huge key': { type: 'prepared', group: 2, result: keySet('B', 1, 32 * MiB) },
-  '2 grants the rest': { type: 'prepared', group: 2, result: keySet('C', 1) },
-  '2 grants a collection': { type: 'prepared', group: 2, result: withFetch(keySet('B', 1, 100)) },
-  '2 sends some pages': { type: 'fetched', group: 2, result: withFetch(keySet('B', 0, 100)) },
-  '2 sends too many pages': { type: 'fetched', group: 2, result: withFetch(keySet('B', 0, 24 * MiB)) },
-  '2 sends the last pages': { type: 'fetched', group: 2, result: keySet('B', 0) },
+  '2 grants': { type: 'prepared', group: 2, result: readSetOf('A', 2) },
+  '2 grants one key': { type: 'prepared', group: 2, result: readSetOf('B', 1) },
+  '2 grants one huge key': { type: 'prepared', group: 2, result: readSetOf('B', 1, 32 * MiB) },
+  '2 grants the rest': { type: 'prepared', group: 2, result: readSetOf('C', 1) },
+  '2 grants a collection': { type: 'prepared', group: 2, result: withFetch(readSetOf('B', 1, 100)) },
+  '2 sends some pages': { type: 'fetched', group: 2, result: withFetch(readSetOf('B', 0, 100)) },
+  '2 sends too many pages': { type: 'fetched', group: 2, result: withFetch(readSetOf('B', 0, 24 * MiB)) },
+  '2 sends the last pages': { type: 'fetched', group: 2, result: readSetOf('B', 0) },
   '2 refuses pages': { type: 'fetched', group: 2, result: 'refused' },
-  '3 grants': { type: 'prepared', group: 3, result: keySet('D', 1) },
+  '3 grants': { type: 'prepared', group: 3, result: readSetOf('D', 1) },
   '2 refuses': { type: 'prepared', group: 2, result: 'refused' },
   '2 times out': { type: 'prepared', group: 2, result: 'unknown' },
   '2 has a moving queue': { type: 'prepared', group: 2, result: 'queueMoving' },

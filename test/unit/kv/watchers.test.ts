@@ -17,7 +17,6 @@ const CHANGE_COUNT = 12;
 /** The fields that all watch requests share. `kinds` is a bit set, so they watch only puts. */
 const BASE_WATCH_REQUEST = {
   group: 1,
-  // Empty, because no initial scan of current values is in progress.
   kinds: 1 << CHANGE.put,
   pageBytes: 0,
   keysOnly: false,

@@ -48,8 +48,8 @@ function receive(overrides: Partial<typeof VALID_RECORD>, logEnd = LOG_END, hasP
   };
   const recordBytes = new Uint8Array(bytes);
   recordBytes.set(payload, RECORD_HEADER_BYTES);
-  // The Raft fields of the message. `session`, `compactionLimit` and `round` do not matter here.
-  const envelope = { from: 2, to: 1, term: 3, session: 1, commit: 7, compactionLimit: 0, round: 0 };
+  // The Raft fields of the message. `session` and `compactionLimit` do not matter here.
+  const envelope = { from: 2, to: 1, term: 3, session: 1, commit: 7, compactionLimit: 0 };
   // `accept` fills this list.
   const entries: Append['entries'][number][] = [];
   const message: Append = { type: 'append', ...envelope, index: 7, logTerm: 3, entries, last: 8 };

@@ -1,5 +1,5 @@
-// Log time is a clock that the leader advances and stores in each record (encoded log entry), and it decides when keys
-// expire. A new leader must continue from the time in its recovered log.
+// The first record of a new leader: it must continue from the log time of the recovered log, and the leader's appends
+// may reuse its bytes only during the turn that wrote it.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SILENT_LOGGER } from '../../../ts/base/logger.js';
@@ -93,6 +93,7 @@ test("a new leader's first record continues from the log time of the last recove
 
 test('a leader reuses the record that it has just written only for an append of that entry in the same turn', () => {
   const { replica } = electLeader(RECOVERY as unknown as GroupRecovery);
+  // The recovered log ends at index 20, so the leader has just written entry 21.
   assert.ok(replica.submittedRecords(21, 21));
   assert.equal(replica.submittedRecords(20, 20), undefined);
   assert.equal(replica.submittedRecords(21, 22), undefined);

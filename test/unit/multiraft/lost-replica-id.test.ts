@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { emptyRecovery } from '../../../ts/multiraft/raft-recovery.js';
 import { ReplicaLifecycle, type ReplicaLifecycleOptions } from '../../../ts/multiraft/shards/lifecycle.js';
-import { encodeGroupConf } from '../../../ts/proto/group-conf.js';
+import { encodeGroupConf, ROLE } from '../../../ts/proto/group-conf.js';
 import { makeReplicaId } from '../../../ts/proto/replica-ids.js';
 import type { Message } from '../../../ts/raft/messages.js';
 import { holdMessages, open, replicaOf } from '../../support/scenarios/store-damage.js';
@@ -12,7 +12,7 @@ const [NODE, PEER, GROUP] = [5, 2, 3];
 const [PREDECESSOR, SUCCESSOR, REPLACEMENT] = [makeReplicaId(NODE, 1), makeReplicaId(NODE, 3), makeReplicaId(NODE, 4)];
 
 function openDamaged(onDelete: (replicaId: number) => void): ReplicaLifecycle {
-  const members = new Map([[PREDECESSOR, { directoryId: null, role: 1 }]]);
+  const members = new Map([[PREDECESSOR, { directoryId: null, role: ROLE.voter }]]);
   const conf = encodeGroupConf({ members, voters: 1, nextId: SUCCESSOR, level: { number: 1, since: '0.1.0' } });
   const lifecycle = new ReplicaLifecycle({
     nodeId: NODE,

@@ -17,8 +17,8 @@ const build: Build = {
     { number: 3, since: '1.3.0' },
   ],
 };
-/** Reports a peer's feature level as unknown (zero), as for a disconnected peer. */
-const unknownLevel = (): number => 0;
+/** Reports a peer's feature level as unknown, as for a disconnected peer. */
+const unknownLevel = (): undefined => undefined;
 const directoryId = (n: number): string => n.toString(16).padStart(16, '0');
 
 /**
@@ -203,16 +203,16 @@ test('the feature level rises to the lowest level of all members, including lear
     address: undefined,
   });
   // Returns the level after the leader's next update. `peerLevels` holds the highest levels that nodes 2 to 4 support,
-  // with 0 for a disconnected node.
-  const nextLevel = (level: number, peerLevels: readonly [number, number, number]): number => {
+  // with undefined for a disconnected node.
+  const nextLevel = (level: number, peerLevels: readonly (number | undefined)[]): number => {
     const currentLevel = build.levels[level - 1] ?? assert.fail();
     leader.adopt({ ...leader.conf, members, level: currentLevel }, leader.confIndex + 1);
     return leader.pendingUpdate((id) => peerLevels[id - 2])?.level.number ?? level;
   };
-  const cases: readonly (readonly [now: number, others: readonly [number, number, number], next: number])[] = [
+  const cases: readonly (readonly [now: number, others: readonly (number | undefined)[], next: number])[] = [
     [1, [1, 3, 3], 1],
     [1, [3, 3, 1], 1],
-    [1, [3, 0, 3], 1],
+    [1, [3, undefined, 3], 1],
     [1, [3, 2, 3], 2],
     [1, [3, 3, 3], 3],
     [1, [9, 9, 9], 3],
@@ -256,7 +256,7 @@ test("a snapshot's configuration fills in unknown directory ids and does not ove
   );
 });
 
-// Checks the safety claim in the header of membership.ts with random schedules: nodes exchange hellos in any order,
+// Checks the SAFETY claim in membership.ts with random schedules: nodes exchange hellos in any order,
 // snapshots carry directory ids, saves are delayed, and one data directory is replaced with an empty one.
 test('of two data directories with the same node id, at most one is ever admitted', () => {
   const clusterSize = fc.integer({ min: 2, max: 7 });

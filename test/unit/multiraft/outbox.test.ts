@@ -93,7 +93,7 @@ class Fixture {
 }
 
 /** The fields that all messages of the leader have. The tests do not depend on their values. */
-const leaderFields = { from: 1, term: 4, session: 1, commit: 0, compactionLimit: 0, round: 0 };
+const leaderFields = { from: 1, term: 4, session: 1, commit: 0, compactionLimit: 0 };
 const append = (to: number, first: number, last: number): Message => {
   return { type: 'append', ...leaderFields, to, index: first - 1, logTerm: 1, entries: [], last };
 };

@@ -59,10 +59,7 @@ function hello(node: number, term: number, overrides: Partial<PeerHello> = {}): 
   };
 }
 
-/**
- * Returns the recovery quorum of replica 1 in a group of `n`. `nextId` is the next unused member id, or 0 if the
- * membership has never changed.
- */
+/** Returns the recovery quorum of replica 1 in a group of `n` whose membership has never changed. */
 function initialQuorumOf(n: number): RecoveryQuorum {
   return new RecoveryQuorum(1, { members: Array.from({ length: n }, (_, i) => i + 1), nextId: undefined });
 }
@@ -101,7 +98,7 @@ function replicaUnderRepair(commitIndex = 4): { raft: RaftNode; repair: LogRepai
 /** Returns an append from the leader, replica 2, with entries 5 to `last` of `term`. */
 function append(term: number, last: number, commit: number): Append {
   const entries = Array.from({ length: last - 4 }, (_, i) => ({ index: 5 + i, term, bytes: 10 }));
-  const envelope = { from: 2, to: 1, term, session: 1, commit, compactionLimit: 0, round: 0 };
+  const envelope = { from: 2, to: 1, term, session: 1, commit, compactionLimit: 0 };
   return { type: 'append', ...envelope, index: 4, logTerm: 2, entries, last };
 }
 
@@ -219,7 +216,7 @@ test("the commit index on the replica's own disk does not complete the repair", 
   persistAll(raft);
   // The heartbeat's commit index equals the replica's own. But the leader may have committed further entries, counting
   // acknowledgements for entries that the replica has since lost.
-  const heartbeat = { from: 2, to: 1, term: 3, session: 1, commit: 4, compactionLimit: 0, round: 0 } as const;
+  const heartbeat = { from: 2, to: 1, term: 3, session: 1, commit: 4, compactionLimit: 0 } as const;
   raft.step({ type: 'heartbeat', ...heartbeat });
   assert.deepEqual([raft.leader, raft.commit, repair.advance(asReplica(raft), true)], [2, 4, false]);
 });

@@ -1,7 +1,7 @@
-// The log retention policy: up to which index the log is compacted. A limit of -1 means no limit. `trailingLogBytes` is
-// how much of the newest log is kept when a limit is exceeded. `retainAfterIndex` is the index of a snapshot that is
-// being sent to a follower. To keep the entries after it, the log may grow to `logLimitFactor` times its limit. `total`
-// sums the logs of all Raft groups on the node.
+// The log retention policy: up to which index the log is compacted. `trailingLogBytes` is how much of the newest log is
+// kept when the limit is exceeded. `retainAfterIndex` is the index of a snapshot that is being sent to a follower. To
+// keep the entries after it, the log may grow to `logLimitFactor` times its limit. `total` sums the logs of all Raft
+// groups on the node.
 import assert from 'node:assert/strict';
 import { mock, test } from 'node:test';
 import { GiB, MiB } from '../../../ts/base/limits.js';

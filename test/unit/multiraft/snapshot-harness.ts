@@ -5,7 +5,7 @@ import { DEFAULT_NODE_LIMITS, type NodeLimits } from '../../../ts/multiraft/opti
 import { SnapshotReceiver } from '../../../ts/multiraft/snapshot/receiver.js';
 import { SnapshotSender } from '../../../ts/multiraft/snapshot/sender.js';
 import { SnapshotTraffic } from '../../../ts/multiraft/snapshot/traffic.js';
-import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
+import { KIND_OFFSET, PEER_FRAME, PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
 import { decodeSnapshotAck, decodeSnapshotChunk, decodeSnapshotOffer } from '../../../ts/proto/snapshot-frames.js';
 import type { ProgressStatus } from '../../../ts/raft/progress.js';
 import { ProcessClock, VirtualTime } from '../../../ts/simulation/virtual-clock.js';
@@ -179,8 +179,8 @@ export class SnapshotHarness {
       send: (to: number, frame: Uint8Array, tail: readonly Uint8Array[]) => {
         if (this.disconnected.has(to) || this.disconnected.has(from) || this.queueFull.has(to)) return false;
         const tailBytes = Buffer.concat(tail);
-        // Byte 12 of a frame is its kind. It lies in the prefix, which precedes the encoded message.
-        const sent = { from, to, kind: frame[12] ?? 0, head: frame.subarray(PEER_PREFIX_BYTES), tail: tailBytes };
+        const kind = frame[KIND_OFFSET] ?? 0;
+        const sent = { from, to, kind, head: frame.subarray(PEER_PREFIX_BYTES), tail: tailBytes };
         this.inFlight.push(sent);
         this.allSent.push(sent);
         return true;

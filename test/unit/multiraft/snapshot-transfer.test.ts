@@ -192,7 +192,7 @@ describe('snapshot transfer', () => {
       assert.deepEqual([harness.chunksSentTo(2)[0] === 0, harness.traffic.sent], [outcome !== 'resumes', 1]);
     });
 
-  test('a transfer that a removed replica had requested does not delay that to its successor on the same node', () => {
+  test('a transfer that a removed replica had requested does not delay one to its successor on the same node', () => {
     const harness = new SnapshotHarness(stateOf(40));
     harness.requestedIndex = 1;
     harness.sender.enqueue(2);
@@ -360,7 +360,6 @@ describe('snapshot receiver', () => {
     session: 1,
     commit: 40,
     compactionLimit: 0,
-    round: 0,
   } as const;
 
   test('a snapshot message is passed to the Raft core only once the snapshot is complete', () => {

@@ -107,7 +107,7 @@ test('a request to a sleeping node times out at its deadline', async () => {
   sim.hub.faultModel = () => ({ delays: [], inOrder: true });
   for (let round = 0; round < 3; round++) {
     const sentAt = sim.time.now();
-    assert.notEqual(errorCodeOrKind(client.call(leader, readFrame(['x'], { deadlineMs: 60 }))), 'values');
+    assert.equal(errorCodeOrKind(client.call(leader, readFrame(['x'], { deadlineMs: 60 }))), 'ERAFT_READ_TIMEOUT');
     // Deadlines are rounded up to 32 ms, and checked on the next tick.
     assert.ok(sim.time.now() - sentAt <= 60 + 32 + 50);
   }
@@ -125,7 +125,8 @@ test('a request that waits for a leader on a sleeping node times out at its dead
   for (let round = 0; round < 5; round++) {
     await runForAsync(sim, 5_000 + 50 * round);
     const sentAt = sim.time.now();
-    assert.notEqual(errorCodeOrKind(client.call(leader, withGroup(3, readFrame(['x'], { deadlineMs: 60 })))), 'values');
+    const response = client.call(leader, withGroup(3, readFrame(['x'], { deadlineMs: 60 })));
+    assert.equal(errorCodeOrKind(response), 'ERAFT_READ_TIMEOUT');
     assert.ok(sim.time.now() - sentAt <= 60 + 32 + 50);
   }
 });

@@ -167,10 +167,9 @@ test('a follower defers apply until a size limit, a timeout or a waiting request
 
 test('a leader executes each committed entry once and immediately, and applies entries later in batches', () => {
   const time = new VirtualTime();
-  // Records a call of `execute` as 'evaluate'.
   const calls: [string, number, boolean?][] = [];
   const stateMachine = {
-    execute: (_: number, to: number) => calls.push(['evaluate', to]) > 0,
+    execute: (_: number, to: number) => calls.push(['execute', to]) > 0,
     apply: (_: number, to: number, wantResults: boolean) => calls.push(['apply', to, wantResults]) > 0,
     appliedIndex: () => 0,
   } as unknown as KvStateMachine;
@@ -185,7 +184,7 @@ test('a leader executes each committed entry once and immediately, and applies e
     assert.equal(applier.applied, 0, 'an executed entry does not count as applied');
     time.runTo(20 * to);
   }
-  assert.deepEqual(calls, [['evaluate', 1], ['evaluate', 2]]); // biome-ignore format: one line
+  assert.deepEqual(calls, [['execute', 1], ['execute', 2]]); // biome-ignore format: one line
   time.runTo(51);
   assert.equal(wakeups, 1);
   applier.allowUpTo(3, 10);

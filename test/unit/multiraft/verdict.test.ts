@@ -1,3 +1,4 @@
+// The verdict of a consistency check. A *marked* member is one that the verdict lists as diverged.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { checkAgeMs, nextVerdict } from '../../../ts/multiraft/consistency/verdict.js';

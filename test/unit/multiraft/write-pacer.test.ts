@@ -36,6 +36,7 @@ test('shards share the rate, and a small write and the read of an expired key pa
     client.put(`${'1357'[i % 4]}${i}`, new Uint8Array(100_000)).then(() => doneCount++),
   );
   await harness.runFor(4_000);
+  // 4 s at 1 MiB per second allow about 40 writes for all shards together.
   assert.ok(doneCount > 20 && doneCount < 60, `${doneCount} writes`);
   const soon = { timeoutMs: 2_000 };
   const [value] = await harness.runUntilDone(
@@ -68,6 +69,7 @@ test('a load that is spread evenly over many shards is paced too', async () => {
     writes.push(client.put(`${'13579'[i % 5]}`, new Uint8Array(40_000)).then(() => doneCount++));
     await harness.runFor(10);
   }
+  // 2 s at 1 MiB per second allow about 50 writes.
   assert.ok(doneCount < 70, `${doneCount} writes`);
   await harness.runUntilDone(Promise.all(writes));
 });

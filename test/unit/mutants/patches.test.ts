@@ -13,7 +13,7 @@ import { ROOT } from '../../support/sources.js';
 
 interface Mutant {
   readonly name: string;
-  /** The text before the diff. Its fields (Bug, Source, Tests, With, Seed) are described in patches.mjs. */
+  /** The text before the diff. Its fields (Bug, Source, Tests, Name, With, Seed) are described in patches.mjs. */
   readonly header: string;
   /** The test files that must detect the bug. */
   readonly tests: readonly string[];

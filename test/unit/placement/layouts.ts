@@ -1,5 +1,5 @@
 // Generators of small random clusters for the placement planner, and a brute-force oracle for the optimal plan. The
-// planner decides which nodes hold each shard's replicas, and which of them leads. A leader id of 0 means no leader.
+// planner decides which nodes hold each shard's replicas, and which of them leads.
 
 import type { Plan } from '../../../ts/placement/plan.js';
 import type { PlanNode, PlanShard } from '../../../ts/placement/plan-input.js';
@@ -67,7 +67,7 @@ export function layouts({ labels, faults, pins, nodesMax = 5, shardsMax = 5 }: L
           return {
             group: i + 1,
             nodes: nodeIds,
-            leader: nodeIds[spec.leader] ?? 0,
+            leader: nodeIds[spec.leader],
             pinned: spec.pinned?.map(idOf) ?? null,
           };
         }),
@@ -93,7 +93,7 @@ export function applyPlan({ nodes, shards, replicas }: Layout, plan: Plan): Layo
 
 /** Makes the first node of each leaderless shard its leader. */
 export function withLeaders({ nodes, shards, replicas }: Layout): Layout {
-  const shardsWithLeaders = shards.map((shard) => ({ ...shard, leader: shard.leader || (shard.nodes[0] ?? 0) }));
+  const shardsWithLeaders = shards.map((shard) => ({ ...shard, leader: shard.leader ?? shard.nodes[0] }));
   return { nodes, shards: shardsWithLeaders, replicas };
 }
 

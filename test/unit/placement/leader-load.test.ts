@@ -87,6 +87,7 @@ test('a node with only brief headroom receives no leader, and does not delay the
 test('all parts of a moved shard stay after splits, until their load falls', async () => {
   const { run, shards } = createCluster(2);
   assert.deepEqual(await run(20, [48, 47]), [0]);
+  // Shard 0, which node 2 now leads, splits into 0, 2 and 3. `shards` is in key order.
   shards.splice(1, 0, ...[2, 3].map((group) => ({ group, nodes: [1, 2, 3], leader: 2, pinned: null })));
   assert.deepEqual(await run(400, [16, 47, 16, 16]), []);
   await run(400, []);
@@ -96,7 +97,7 @@ test('all parts of a moved shard stay after splits, until their load falls', asy
 test('a controller that has not heard of a split extends no assignment to other shards', async () => {
   const { run, shards } = createCluster(4);
   assert.deepEqual(await run(20, [48, 0, 0, 47]), [0]);
-  shards.splice(1, 1);
+  shards.splice(1, 1); // The next controller does not know shard 1, which follows the moved shard 0.
   assert.deepEqual(await run(20, [48, 0, 0, 47]), []);
 });
 

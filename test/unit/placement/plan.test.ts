@@ -23,6 +23,8 @@ import {
 } from './layouts.js';
 
 const fastCheckOptions = { numRuns: 2_000 };
+/** As in leader-colocation.ts: shards change their leader only if the counts differ by this much for each of them. */
+const GAP_PER_SHARD_MIN = 1.5;
 
 /** Checks a property on random layouts. A failure is shrunk to the smallest failing cluster. */
 function forAllLayouts(features: LayoutFeatures, check: (layout: Layout) => void): void {
@@ -177,7 +179,8 @@ describe('leader placement', () => {
       for (const shard of shards) {
         const colocated = shards.filter((other) => copysetOf(other) === copysetOf(shard));
         assert.ok(colocated.every(({ leader }) => leader === shard.leader));
-        assert.ok(shard.nodes.every((id) => ledBy(id) + 1.5 * colocated.length > ledBy(shard.leader ?? 0)));
+        const gapMin = GAP_PER_SHARD_MIN * colocated.length;
+        assert.ok(shard.nodes.every((id) => ledBy(id) + gapMin > ledBy(shard.leader ?? 0)));
       }
     });
   });

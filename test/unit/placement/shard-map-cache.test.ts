@@ -1,5 +1,4 @@
-// Tests ShardMapCache, a node's shard map: how it merges descriptors that arrive in any order, and anti-entropy. A
-// descriptor's leader is 0 if it is unknown.
+// Tests ShardMapCache, a node's shard map: how it merges descriptors that arrive in any order, and anti-entropy.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ShardMapCache } from '../../../ts/placement/shard-map-cache.js';

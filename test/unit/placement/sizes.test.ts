@@ -8,6 +8,9 @@ import type { PlanShard } from '../../../ts/placement/plan-input.js';
 import { sizeSplitLimit } from '../../../ts/placement/split-rules.js';
 import type { ShardDescriptor } from '../../../ts/proto/control-messages.js';
 
+const REPLICATION_FACTOR = 3;
+const SMALL_SHARD_BYTES = 1;
+
 const idsUpTo = (count: number): number[] => Array.from({ length: count }, (_, i) => i + 1);
 
 test('a shard splits at the size limit only if that helps to spread the data', () => {
@@ -24,12 +27,12 @@ test('a shard splits at the size limit only if that helps to spread the data', (
     [3, 1, [10, 10], 8],
   ] as const) {
     const shards = sizes.map((bytes) => ({ bytes }));
-    assert.equal(sizeSplitLimit(8, replicas, shards, nodeCount), expected, `${nodeCount}: ${sizes}`);
+    assert.equal(sizeSplitLimit(/* size */ 8, replicas, shards, nodeCount), expected, `${nodeCount}: ${sizes}`);
   }
   assert.equal(sizeSplitLimit(null, 3, [{ bytes: 500 }], 6), null);
 });
 
-/** Carries out only the first two moves of each plan, as the controller does. Shards up to a size of 1 are small. */
+/** Carries out only the first two moves of each plan, as the controller does, until nothing moves. */
 function settle(nodeCount: number, initial: readonly PlanShard[], zoneOf = (_id: number) => '') {
   const nodes = idsUpTo(nodeCount).map((id) => ({
     id,
@@ -41,7 +44,7 @@ function settle(nodeCount: number, initial: readonly PlanShard[], zoneOf = (_id:
   let shards = initial;
   for (let round = 0; ; round++) {
     assert.ok(round < 50, 'the plans do not converge');
-    const { placements } = planPlacement(nodes, shards, /* replicationFactor */ 3, /* smallShardBytes */ 1);
+    const { placements } = planPlacement(nodes, shards, REPLICATION_FACTOR, SMALL_SHARD_BYTES);
     if (placements.size === 0) break;
     const moves = new Map([...placements].slice(0, 2));
     shards = shards.map((shard) => ({ ...shard, nodes: moves.get(shard.group) ?? shard.nodes }));
@@ -91,7 +94,8 @@ test('two moves to one node start together only if it has room for both', () => 
       roomBytes,
     }));
     const scheduler = new MoveScheduler(overrides as unknown as PlacementOverrides);
-    const commands = scheduler.nextCommands(nodes, shards as unknown as ShardDescriptor[], 3, /* nowMs */ 0, 1);
+    const descriptors = shards as unknown as ShardDescriptor[];
+    const commands = scheduler.nextCommands(nodes, descriptors, REPLICATION_FACTOR, /* nowMs */ 0, SMALL_SHARD_BYTES);
     return commands.filter(({ type }) => type === 'place').length;
   };
   assert.deepEqual([moveCount(15), moveCount(25)], [1, 2]);
@@ -105,7 +109,8 @@ test('a partly copied shard reserves the room for its remainder, and does not bl
       ...{ id, machine: '', zone: '', remainsInCluster: id !== 3, isHealthy: id !== 3 },
       roomBytes: id === 4 ? roomBytes : 1_000,
     }));
-    const commands = scheduler.nextCommands(nodes, shards as ShardDescriptor[], 3, /* nowMs */ 0, 1);
+    const descriptors = shards as ShardDescriptor[];
+    const commands = scheduler.nextCommands(nodes, descriptors, REPLICATION_FACTOR, /* nowMs */ 0, SMALL_SHARD_BYTES);
     return commands.flatMap((command) => (command.type === 'place' ? [command.group] : []));
   };
   const [large, small, medium] = onFirstNodes([64, 2, 35]).map((shard) => ({ ...shard, leader: 1, learners: [] }));

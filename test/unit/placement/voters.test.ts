@@ -1,4 +1,4 @@
-// The planner for the meta group's members.
+// The planner for the meta group's members. The second argument of `planMembers` is the id of the leader.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { chooseNewVoters, type PlanMember, planMembers } from '../../../ts/placement/voters.js';

@@ -84,7 +84,7 @@ test('an error with an unknown code keeps its outcome', () => {
 test('an error with a very long message is still encoded, and keeps the start of the message', () => {
   for (const text of ['€'.repeat(30_000), 'x'.repeat(16_384), '😀'.repeat(9_000)]) {
     const decoded = decodeError(frameBody(encodeError(new EraftError('ERAFT_IO', text), 1, 1)));
-    assert.ok(text.startsWith(decoded.message.slice(0, 1_000)));
+    assert.equal(decoded.message.slice(0, 1_000), text.slice(0, 1_000));
   }
 });
 

@@ -90,10 +90,7 @@ test('a frame shorter than a header is rejected', () => {
     assert.throws(() => readFrameHeader(frame.subarray(0, n)), { code: 'ERAFT_BAD_REQUEST' });
 });
 
-/**
- * Proves that a batch comes from the client that registered the session. A session numbers a client's batches, so that
- * a retried batch is applied once.
- */
+/** Proves that a batch comes from the client that registered the session. */
 const SECRET = Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 8);
 
 test('a command batch from the hand-written encoder is read correctly by the generated code', () => {
@@ -314,7 +311,7 @@ test('an inconsistent result batch is rejected before any result is read', () =>
     );
 });
 
-test('read results and scan pages return their entries in order, and inconsistent ones are rejected', () => {
+test('a read result returns its entries in order', () => {
   const { revision, entries } = decodeReadResult(
     buildReadResult(12, [
       { present: true, value: Buffer.from('v'), revision: 3 },
@@ -339,6 +336,9 @@ test('read results and scan pages return their entries in order, and inconsisten
     [false, false, 0, undefined, ''],
     [true, true, 500, 4, ''],
   ]);
+});
+
+test('a scan page decodes to the encoded values', () => {
   const page = decodeScanPage(
     buildScanPage({
       revision: 9,
@@ -352,6 +352,9 @@ test('read results and scan pages return their entries in order, and inconsisten
     [Buffer.from(page.entries.copyKey()).toString(), Buffer.from(page.entries.copyValue()).toString()],
     ['k', 'v'],
   );
+});
+
+test('an inconsistent read result or scan page is rejected', () => {
   const invalidEntries = [
     [{ present: false, valueLength: 1 }],
     [{ present: true, valueLength: 2 }],

@@ -103,6 +103,11 @@ const outgoing: fc.Arbitrary<OutgoingMessage> = fc
   }));
 
 const EMPTY = new Uint8Array(0);
+// These repeat private constants of ts/proto/peer-frames.ts.
+const PEER_VERSION = 8;
+const KIND_OFFSET = 12;
+const VERSION_OFFSET = 13;
+const MESSAGE_BODY_OFFSET = 32;
 
 /**
  * Gives the frame an arbitrary sequence number, as its connection would, verifies its checksums, and returns its head.
@@ -133,7 +138,10 @@ test('Raft messages decode to the encoded values, with the offsets of their reco
   );
 });
 
-/** Returns the fields of a message's body as the generated code reads them at `offset`, and as they should be. */
+/**
+ * Returns the fields of a message's body as the generated code reads them at `offset`, and as they should be. Both
+ * lists are empty unless the message is an append, a rejection of one, or a vote request.
+ */
 function bodyFields(m: Message, recordBytes: number, offset: number, bytes: ByteBuffer): [number[], number[]] {
   const pair = (actual: unknown[], expected: unknown[]): [number[], number[]] => [
     actual.map(Number),
@@ -176,7 +184,8 @@ test('Raft and forward frames from the hand-written encoders are read correctly 
         assert.equal(read?.group(), group);
         assert.equal(read?.from(), BigInt(message.from));
         assert.equal(read?.term(), BigInt(message.term));
-        assert.deepEqual(...bodyFields(message, recordBytes, (read?.bb_pos ?? 0) + 32, table.bb as ByteBuffer));
+        const bodyOffset = (read?.bb_pos ?? 0) + MESSAGE_BODY_OFFSET;
+        assert.deepEqual(...bodyFields(message, recordBytes, bodyOffset, table.bb as ByteBuffer));
       }
     }),
   );
@@ -281,9 +290,8 @@ test('random bytes as a frame head or prefix either decode or throw ERAFT_BAD_RE
   );
 });
 
-test('a peer hello and a group configuration decode to the encoded values', () => {
-  // A hello is the handshake between two nodes. Its data directory ids and incarnations (the ids of process starts) are
-  // all 16 hex digits.
+test('a peer hello decodes to the encoded values', () => {
+  // Directory ids and incarnations both have 16 hex digits.
   const directoryId = fc.bigInt({ min: 1n, max: 0xffff_ffff_ffff_ffffn }).map((n) => n.toString(16).padStart(16, '0'));
   fc.assert(
     fc.property(
@@ -319,6 +327,9 @@ test('a peer hello and a group configuration decode to the encoded values', () =
       (hello) => assert.deepEqual(decodePeerHello(headOf(encodePeerHello(hello))), { ...hello }),
     ),
   );
+});
+
+test('a group configuration decodes to the encoded values', () => {
   const conf: GroupConf = {
     members: new Map([
       [1, { directoryId: '00000000000000ff', role: ROLE.voter, address: 'one:2470' }],
@@ -362,7 +373,7 @@ test('a peer hello and a group configuration decode to the encoded values', () =
     assert.deepEqual(decodeGroupConf(encodeGroupConf({ ...conf, ...setting })), { ...conf, ...setting });
 });
 
-test('a peer rejection decodes to the encoded values', () => {
+test('a peer refusal decodes to the encoded values', () => {
   const refusal = { code: 'ERAFT_DUPLICATE_NODE', subjectNode: 3, reason: 'two of them' } as const;
   assert.deepEqual(decodePeerRefusal(headOf(encodePeerRefusal(refusal))), refusal);
 });
@@ -390,8 +401,8 @@ test('a frame prefix with an excessive length is rejected before the body is rea
     const prefix = Buffer.alloc(PEER_PREFIX_BYTES);
     prefix.writeUInt32LE(length, 0);
     prefix.writeUInt32LE(headLength, 4);
-    prefix[12] = PEER_FRAME.raft;
-    prefix[13] = 8; // The format version.
+    prefix[KIND_OFFSET] = PEER_FRAME.raft;
+    prefix[VERSION_OFFSET] = PEER_VERSION;
     stampPeerFrameSequence(prefix, 0);
     return prefix;
   };
@@ -402,7 +413,7 @@ test('a frame prefix with an excessive length is rejected before the body is rea
 
 test('a frame of an earlier protocol version is rejected', () => {
   const frame = encodeForward(PEER_FRAME.forwardReply, { requestId: 1, deadlineMs: 0 }, new Uint8Array(0));
-  frame[13] = 6;
+  frame[VERSION_OFFSET] = PEER_VERSION - 1;
   stampPeerFrameSequence(frame, 0);
   assert.throws(() => readPeerPrefix(frame, /* offset */ 0, /* frameBytesMax */ 1000), { code: 'ERAFT_VERSION' });
 });

@@ -24,7 +24,7 @@ function formatCount(n: number): string {
   return n.toLocaleString('en-US');
 }
 
-test('docs/internals/protocol.md lists every frame kind with its number', () => {
+test('docs/internals/protocol.md lists the numbers of all frame kinds, and no others', () => {
   // Finds the table cells `| <number> | <frame name> `, with the names as the document spells them.
   const matches = [
     ...PROTOCOL_DOC.matchAll(

@@ -1,4 +1,5 @@
 // The payload of the log entry that splits a shard: the new shard's Raft group, its start key and its configuration.
+// In TypeScript, the product only encodes it. `decodeSplit` is the simulator's decoder.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeSplit } from '../../../ts/proto/split-record.js';
@@ -13,7 +14,7 @@ test('a split record encodes to the documented bytes and decodes to the same val
   assert.deepEqual(decodeSplit(atOffset), split);
 });
 
-test('a truncated or invalid split record is rejected with ERAFT_BAD_REQUEST', () => {
+test("the simulator's decoder rejects a truncated or invalid split record", () => {
   const valid = encodeSplit(split);
   const invalid = [valid.subarray(0, 15), valid.subarray(0, -1), encodeSplit({ ...split, group: 0 }), valid.with(0, 2)];
   for (const payload of invalid) assert.throws(() => decodeSplit(payload), { code: 'ERAFT_BAD_REQUEST' });

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
+import { InvariantError } from '../../../ts/base/invariant.js';
 import { Majority } from '../../../ts/raft/configuration.js';
 import { Inflights, Progress } from '../../../ts/raft/progress.js';
 import { EntrySizes, RaftLog, TermRuns } from '../../../ts/raft/raft-log.js';
@@ -166,7 +167,7 @@ describe('inflights', () => {
     assert.deepEqual([window.full, window.count, window.bytes], [false, 60, 240]);
     window.add(121, 5_000);
     assert.equal(window.full, true);
-    assert.throws(() => window.add(122, 1));
+    assert.throws(() => window.add(122, 1), InvariantError);
     window.freeUpTo(121);
     assert.deepEqual([window.full, window.count, window.bytes], [false, 0, 0]);
   });
@@ -202,8 +203,7 @@ describe('progress', () => {
   });
 
   test('each rejection lowers the next index even if its hint is too high, so probing terminates', () => {
-    // `rejected` counts down from 9 to 1.
-    for (let rejected = 9; rejected > 0; rejected = newProgress(rejected + 1).next - 2) {
+    for (let rejected = 9; rejected > 0; rejected--) {
       const progress = newProgress(rejected + 1);
       progress.onAppendSent(rejected, 0);
       progress.onAppendRejected(rejected, rejected + 5);

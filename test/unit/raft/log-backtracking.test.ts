@@ -64,7 +64,7 @@ describe('fast log backtracking', () => {
     let pairs = 0;
     for (const leaderLog of logs) {
       for (const followerLog of logs) {
-        if (!couldCoexist(leaderLog, followerLog) || (followerLog.at(-1) ?? 0) > (leaderLog.at(-1) ?? 0) + 4) continue;
+        if (!couldCoexist(leaderLog, followerLog)) continue;
         pairs++;
         const firstConflict = followerLog.findIndex((term, i) => term !== leaderLog[i]);
         const conflicting = firstConflict < 0 ? [] : followerLog.slice(firstConflict);

@@ -58,7 +58,9 @@ describe('§5.1 basics', () => {
     cluster.replica(1).step(emptyAppend(3, 1, 4));
     cluster.turn(1);
     assert.deepEqual([cluster.raft(1).leader, cluster.raft(1).lastIndex], [0, 0]);
-    for (const m of [...cluster.takeMessages(1, 2), ...cluster.takeMessages(1, 3)]) {
+    const replies = [...cluster.takeMessages(1, 2), ...cluster.takeMessages(1, 3)];
+    assert.equal(replies.length, 2);
+    for (const m of replies) {
       assert.deepEqual([m.term, 'granted' in m && m.granted], [5, false]);
     }
   });
@@ -67,6 +69,7 @@ describe('§5.1 basics', () => {
     const cluster = clusterWithRole('leader');
     const { term, lastIndex } = cluster.raft(1);
     cluster.replica(1).propose('x');
+    cluster.turn(1); // The entry is now durable on the leader, so one valid acknowledgement would commit it.
     const staleReply = { from: 2, to: 1, term: term - 1, session: 1, granted: true, index: lastIndex + 1 } as const;
     cluster.replica(1).step({ type: 'appendReply', health: 'healthy', ...staleReply });
     assert.equal(cluster.raft(1).commit, lastIndex);
@@ -326,7 +329,7 @@ describe('§5.4 safety', () => {
       { log: [1, 1], index: 1, logTerm: 2, granted: true },
       { log: [2], index: 1, logTerm: 1, granted: false },
       { log: [2], index: 2, logTerm: 1, granted: false },
-      { log: [2, 1 + 1], index: 1, logTerm: 2, granted: false },
+      { log: [2, 2], index: 1, logTerm: 2, granted: false },
     ];
     for (const type of ['vote', 'preVote'] as const) {
       for (const { log, index, logTerm, granted } of cases) {

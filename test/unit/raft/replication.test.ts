@@ -147,6 +147,7 @@ describe('replication', () => {
     const cluster = new TestCluster({ voters: [1, 2, 3] });
     cluster.elect(1);
     cluster.replica(1).propose('x');
+    cluster.turn(1); // The entry is now durable on the leader, so one valid acknowledgement would commit it.
     const ack = {
       type: 'appendReply',
       health: 'healthy',

@@ -217,10 +217,10 @@ export class TestReplica {
   /** Handles Readys until none is left, and then sends read rounds. Committed entries are applied immediately. */
   processReady(): void {
     if (!this.alive) return;
-    for (let turns = 0; ; turns++) {
+    for (let handled = 0; ; handled++) {
       if (this.announcesCommit) this.raft.announceCommit();
       if (!this.raft.hasReady()) break;
-      assert.ok(turns < 100, `replica ${this.id} still has a Ready after 100 turns`);
+      assert.ok(handled < 100, `replica ${this.id} still has a Ready after handling 100`);
       this.#handleReady(this.raft.ready());
       // Once a joint configuration is committed, this is the configuration that leaves it.
       const finalConf = this.raft.planLeaveJoint();

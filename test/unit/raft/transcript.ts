@@ -288,10 +288,10 @@ const COMMANDS: { readonly [verb: string]: (context: CommandContext) => void } =
     for (const m of [...(cluster.links.get(`${from}->${to}`) ?? [])]) cluster.replica(to).step(m);
     cluster.turn(to);
   },
-  // 1,000 stands for all messages.
   drop: ({ cluster, args, print }) => {
     const [from, to] = parseLink(args[0]);
-    if (cluster.takeMessages(from, to, Number(args[1] ?? 1_000)).length === 0) print('nothing was dropped');
+    const count = args[1] === undefined ? undefined : Number(args[1]);
+    if (cluster.takeMessages(from, to, count).length === 0) print('nothing was dropped');
   },
   durable: ({ cluster, id, args }) => cluster.completeWrites(id, args[1] === undefined ? undefined : Number(args[1])),
   'durable-unreported': ({ cluster, id, args }) => cluster.replica(id).completeWrites(Number(args[1])),

@@ -1,3 +1,5 @@
+// Tests how a Redis listener divides its memory among connections. One connection at a time holds the *overdraft*: it
+// may exceed the pool, so that it can finish its request. `reserve` takes MiB.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KiB, MiB } from '../../../ts/base/limits.js';
@@ -28,7 +30,7 @@ function setUp() {
   return { memory, open, granted, evicted, run: (ms = 1) => time.runTo(time.now() + ms) };
 }
 
-test('those that fit and one more proceed, the others follow in order, and small requests do not wait', () => {
+test('reservations that fit and one overdraft are granted, others wait in order, and small requests pass', () => {
   const { memory, open, granted, run } = setUp();
   const [first] = [...'abcde'].map((name) => open(name).reserve(2.5));
   run();

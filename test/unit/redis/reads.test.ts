@@ -7,6 +7,8 @@ const END = '$3\r\nend\r\n';
 const bulk = (text: string): string => `$${text.length}\r\n${text}\r\n`;
 const ELEMENT = 'x'.repeat(100_000);
 const ELEMENT_COUNT = 15;
+/** One user may take three quarters of a listener's 24 slots for streamed replies (stream-slots.ts). */
+const STREAMS_PER_USER_MAX = 18;
 
 function connect(harness: ShardedHarness, node: number) {
   const { socket, received } = harness.connectRedis(node);
@@ -59,6 +61,7 @@ test('every node streams a long list from one snapshot, although it is deleted m
   await harness.waitForStablePlacement();
   // A replica that has yet to learn of its removal forwards to a former leader, and so loses the snapshot.
   const replicaCount = () => harness.sim.nodes.flatMap(({ multiRaft }) => multiRaft?.replicas ?? []).length;
+  // The meta group has four replicas, and each of the two shards has three.
   await harness.runUntil(() => replicaCount() === 4 + 2 * 3, 'the removed replicas to stop');
   const expected = `*${ELEMENT_COUNT}\r\n${bulk(ELEMENT).repeat(ELEMENT_COUNT)}`;
   for (const id of harness.sim.ids) {
@@ -76,14 +79,15 @@ test('every node streams a long list from one snapshot, although it is deleted m
 test('readers that stall are disconnected, which frees their snapshots for those that wait', async () => {
   await using harness = await ShardedHarness.open({ seed: 1, nodes: 1, splits: '' });
   await pushLongList(harness);
-  const stalled = Array.from({ length: 26 }, () => connect(harness, 1));
+  const stalled = Array.from({ length: STREAMS_PER_USER_MAX + 8 }, () => connect(harness, 1));
   for (const { socket } of stalled) {
     socket.isReading = false;
     socket.send('lrange list 0 -1\r\n');
   }
   await harness.runFor(1_000);
-  assert.equal(openSnapshots(harness), 18);
+  assert.equal(openSnapshots(harness), STREAMS_PER_USER_MAX);
   assert.equal(await connect(harness, 1).send('llen list'), `:${ELEMENT_COUNT}\r\n`);
+  // A reader is disconnected after it has stalled for 30 s.
   await harness.runFor(31_000);
   assert.equal(openSnapshots(harness), 8);
   await harness.runFor(31_000);
@@ -93,12 +97,15 @@ test('readers that stall are disconnected, which frees their snapshots for those
 test("the streamed replies of all nodes leave some of the leader's snapshots to scans", async () => {
   await using harness = await ShardedHarness.open({ seed: 1, nodes: 4, splits: '' });
   await pushLongList(harness);
-  const stalled = harness.sim.ids.flatMap((id) => Array.from({ length: 18 }, () => connect(harness, id)));
+  const stalled = harness.sim.ids.flatMap((id) =>
+    Array.from({ length: STREAMS_PER_USER_MAX }, () => connect(harness, id)),
+  );
   for (const { socket } of stalled) {
     socket.isReading = false;
     socket.send('lrange list 0 -1\r\n');
   }
   await harness.runFor(2_000);
+  // The four nodes ask for 72 snapshots, and the leader has 64 (`readSnapshotsMax`).
   assert.ok(openSnapshots(harness) >= 48 && openSnapshots(harness) <= 60, `${openSnapshots(harness)} are open`);
 });
 
@@ -116,7 +123,9 @@ test('many reads between pipelined writes go through the log only if their repli
   const counts = [];
   for (const read of ['get small', 'get large', 'getrange large 0 -1', 'eval_ro "return 1" 0'])
     counts.push(await countLoggedRequests(read));
-  // A request holds up to seven GETs, and the SET before or after them.
+  // A request holds up to seven GETs, and the SET before or after them, so 70 small GETs take ten. Of the other reads,
+  // only the first 32 go through the log (`JOINED_UNCHECKED_MAX`). The large GETs take five requests, and the last SET
+  // another. Each GETRANGE or script is a request of its own, and so are the two SETs around them.
   assert.deepEqual(counts, [10, 6, 34, 34]);
 });
 

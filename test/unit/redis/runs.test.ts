@@ -1,4 +1,4 @@
-// The commands of a run keep their own permissions, replies and order.
+// The commands in a run of commands keep their own permissions, replies and order, also when the store first splits.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
@@ -60,6 +60,7 @@ for (const seed of [1, 2, 3])
     let split: Promise<unknown> = Promise.resolve();
     for (let round = 0; round < ROUNDS; round++) {
       if (round === 10) split = harness.client.cluster.split('m');
+      // `reverse` works in place, so the first key of a run, which is the one that it declares, alternates.
       for (const { write, keys } of clients) write(...keys.reverse().map((key) => `incr ${key}`));
       await harness.runFor(1);
     }
@@ -68,6 +69,7 @@ for (const seed of [1, 2, 3])
     await harness.runUntilDone(split);
   });
 
+/** Returns a `RedisRequests` whose writes are only collected in `calls`. Clearing `onlyShard` stands for a split. */
 function createRequests() {
   const [shardMap, calls] = [{ onlyShard: {} as object | undefined }, [] as WriteCall[]];
   const deps = {
@@ -83,7 +85,8 @@ function createRequests() {
   return { shardMap, calls, requests, request, plainCommands };
 }
 
-// A batch in doubt is never routed again, and the router knows only its declared keys.
+// A request that was sent before the split may still be applied. The router knows only its declared keys, so it could
+// not keep a later write to one of its other keys from overtaking it.
 test('after the first split, no request is routed until those with undeclared keys have returned', async () => {
   const { shardMap, calls, requests, request, plainCommands } = createRequests();
   const first = requests.run({ ...request, plainCommands }, /* timeMs */ undefined);
@@ -103,7 +106,7 @@ test('the first split does not halt a sequence whose requests have all returned'
   calls[0]?.rejectNow(new Error('timed out'));
   await assert.rejects(first);
   shardMap.onlyShard = undefined;
-  calls[0]?.resultIfObsolete();
+  calls[0]?.resultIfObsolete(); // The router asks this before it routes a waiting call, and the check can cause a halt.
   void requests.run(request, /* timeMs */ undefined);
   await setImmediate();
   assert.equal(calls.length, 2);

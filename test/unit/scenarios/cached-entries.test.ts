@@ -14,7 +14,8 @@ test('a read of several keys misses if one of them has a committed write that is
   await using cluster = await LeaseCluster.open();
   cluster.acquire(FOLLOWER);
   const { cachedReads } = cluster.kvNode(FOLLOWER).service;
-  const read = (...keys: string[]) => valuesOf(cachedReads.tryReadEntries(keys, true, /* omitsValues */ false));
+  const read = (...keys: string[]) =>
+    valuesOf(cachedReads.tryReadEntries(keys, /* isLinearizable */ true, /* omitsValues */ false));
   assert.deepEqual(read('other', KEY), [undefined, '1']);
   const resumeApply = pauseApply(cluster, FOLLOWER, META_GROUP);
   cluster.write();
@@ -33,6 +34,7 @@ test('a read of several shards misses if a key changes between the reads of two 
     errorCodeOrKind(cluster.client.call(FOLLOWER, withGroup(groupOf(key), frame)));
   const put = (key: string, value: string) => assert.equal(send(key, putFrame([{ key, value }])), 'written');
   const remove = (key: string) => assert.equal(send(key, deleteFrame(key)), 'written');
+  /** Reads keys of both shards, and runs `change` once, after the first shard was read. */
   const read = (change?: () => void) => {
     const changes = [change];
     const onRead = () => {
@@ -43,6 +45,7 @@ test('a read of several shards misses if a key changes between the reads of two 
   };
   put('a', '1');
   put('z', '1');
+  // These reads make the follower request a lease for each shard.
   for (const key of ['a', 'z']) send(key, readFrame([key]));
   cluster.run(100);
   assert.deepEqual(read(), ['1', '1', undefined]);

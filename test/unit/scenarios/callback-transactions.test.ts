@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { AsyncResource } from 'node:async_hooks';
 import { test } from 'node:test';
+import { LIMITS } from '../../../ts/base/limits.js';
 import type { Entry, KeyValue, Transaction, TransactionScanOptions } from '../../../ts/client.js';
 import { DIGIT_KEYS, ShardedHarness } from '../../support/simulated/sharded-harness.js';
 
@@ -165,7 +166,7 @@ scenario('a missing await or a wrong argument writes nothing', async (kv) => {
   const ended = await kv.transaction((tx) => tx);
   assert.throws(() => ended.put('1', ''), TypeError);
   await assert.rejects(ended.get('1'), TypeError);
-  const tooManyKeys = Array.from({ length: 16_384 }, (_, i) => `1/${i}`);
+  const tooManyKeys = Array.from({ length: LIMITS.batchCommandsMax }, (_, i) => `1/${i}`);
   await assert.rejects(
     kv.transaction((tx) => tx.getMany(tooManyKeys)),
     { code: 'ERAFT_BATCH_TOO_LARGE' },

@@ -19,7 +19,7 @@ function write(sim: Simulation, count: number): void {
   }
 }
 
-/** Starts a leader with a slow disk, and node 2 as a learner that is down and lacks entries which only that disk has. */
+/** Starts a leader with a slow disk. Node 2 is a learner that is down, and lacks entries which only that disk has. */
 async function startWithBacklog(limits: { appendBytesMax?: number }): Promise<Simulation> {
   const sim = await Simulation.start({ seed: 1, ids: [1], options: { limits, storage: { tailBytes: 4_096 } } });
   await joinNode(sim, new FrameClient(sim));

@@ -2,6 +2,7 @@
 // permissions.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { LARGE_DELETION_KEYS } from '../../../ts/kv/events/event-buffer.js';
 import { stampRequest } from '../../../ts/proto/command-batch.js';
 import { FRAME, META_GROUP } from '../../../ts/proto/frame.js';
 import { encodeMembersRequest } from '../../../ts/proto/members.js';
@@ -54,6 +55,7 @@ test('events wait for a quorum, and the log can be read without one', async () =
 test('a repeated or delayed batch is ignored, and a client cannot send one', async () => {
   await using harness = await open(4403, 1);
   const send = (sequence: string, isInternal: boolean) => {
+    // A batch id is a sender's id and a sequence number, 12 digits each. The letter `c` selects the event's ring.
     const frame = encodeEventsWrite(sequence.padStart(24, '0'), `c{"timeMs":1,"type":"crash","message":"${sequence}"}`);
     const { service } = harness.sim.kvNode(1);
     return harness.runUntilDone(
@@ -80,13 +82,14 @@ test('a flood is coalesced, evicts only its own type, and consumes no revision',
   }
   await harness.runFor(5_000);
   const deletions = await list(harness, 1, 'range-deletion');
+  // The log keeps 100 such events. Of the 200 in a second, 8 are stored separately, and one summary counts the others.
   assert.deepEqual([deletions.length, deletions[0]?.count], [100, 192]);
   assert.equal((await list(harness, 1, 'crash')).length, 1);
-  assert.equal(lastIndex() - firstIndex, 15);
+  assert.equal(lastIndex() - firstIndex, 15, 'one entry for each second of the flood');
   assert.equal((await harness.runUntilDone(harness.client.put('a', '2'))).revision, revision + 1);
 });
 
-test('a large deletion keeps its bounds and its first time among many small ones', async () => {
+test('the event of a large deletion keeps its key range and its first time, and small ones do not evict it', async () => {
   await using harness = await open(4405, 1);
   const record = (detail: string, deletedCount: number) =>
     logOf(harness, 1).record({ type: 'range-deletion', message: 'deletion', detail, deletedCount });
@@ -94,7 +97,7 @@ test('a large deletion keeps its bounds and its first time among many small ones
     for (let i = 0; i < 200; i++) record(`session/${i}`, 1);
   };
   recordSmallOnes();
-  record('order/', 100);
+  record('order/', LARGE_DELETION_KEYS);
   logOf(harness, 1).record({ type: 'crash', message: 'at the same time' });
   await harness.runFor(50);
   record('order/', 1);

@@ -1,4 +1,4 @@
-// Mirrors and elections under faults, with the production client and nodes in virtual time.
+// Mirrors and application-level elections (`elect`) under faults, with the production client and nodes in virtual time.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { test } from 'node:test';
@@ -52,7 +52,7 @@ test('a mirror is stale while its reachable node has no quorum, and resumes afte
   await harness.runUntil(() => !mirror.isStale && mirror.get('k') === 'new', 'a fresh mirror');
 });
 
-test('a mirror that has lost its history serves its old keys until it has loaded all new ones', async () => {
+test('a mirror that has fallen behind the change log serves its old keys until it has loaded all new ones', async () => {
   const options = { heartbeatIntervalMs: 5_000, electionTimeoutMs: 25_000 };
   await using harness = await ShardedHarness.open({ seed: 3, nodes: 1, splits: '', options });
   const kv = harness.textKv.namespace('n/');
@@ -86,6 +86,12 @@ test('a mirror stops growing at bytesMax, and resumes when its keys fit again', 
   await harness.runUntilDone(kv.deleteRange({ lt: 'f' }));
   await harness.runUntil(() => !mirror.isStale, 'a fresh mirror');
   assert.deepEqual([mirror.size, mirror.has('f')], [1, true]);
+});
+
+test('a mirror of an empty range stays fresh', async () => {
+  await using harness = await ShardedHarness.open({ seed: 4, nodes: 1, splits: '' });
+  const kv = harness.textKv;
+  await harness.runUntilDone(kv.put('f', 'x'));
   await using empty = await harness.runUntilDone(kv.mirror({ gte: 'z', lt: 'a', staleAfterMs: 300 }));
   await harness.runFor(600);
   assert.deepEqual([empty.size, empty.isStale], [0, false]);
@@ -158,7 +164,7 @@ test('an election ends, and releases its lock, when the leader returns or throws
   await assert.rejects(harness.runUntilDone(kv.elect('leader', assert.fail as never, { ttlMs: 1 })), RangeError);
 });
 
-test('a leader that could not renew its lock keeps it until it has stopped, even if the cluster answers again', async () => {
+test('a lock that could not be renewed stays taken until its holder releases it, even if the cluster answers again', async () => {
   await using harness = await ShardedHarness.open({ seed: 7, nodes: 1, splits: '' });
   const client = await harness.connect();
   const lock = await harness.runUntilDone(client.lock('leader', { ttlMs: 10_000 }));
@@ -187,10 +193,15 @@ test('a mirror is stale while a transaction whose coordinator is down has locked
   await using mirror = await harness.runUntilDone(kv.mirror({ prefix: '1', staleAfterMs: 600 }));
   for (let delayMs = 1, isLocked = false; !isLocked; delayMs++) {
     assert.ok(delayMs < 20, 'no crash has left the key locked');
+    // The shard of the keys 6 to 8, on node 3, is the coordinator.
     const transaction = kv.transact([...'6781'].map((put) => ({ put, value: put === '1' ? '' : 'x'.repeat(100) })));
     await harness.runFor(delayMs);
     await harness.crash(3);
-    isLocked = await harness.runUntilDone(kv.has('1', { timeoutMs: 1_000 }).then(() => false, Boolean));
+    const hasReadFailed = kv.has('1', { timeoutMs: 1_000 }).then(
+      () => false,
+      () => true,
+    );
+    isLocked = await harness.runUntilDone(hasReadFailed);
     assert.equal(mirror.isStale, isLocked);
     await harness.start(3);
     await harness.runUntilDone(transaction.catch(() => undefined));
@@ -199,11 +210,12 @@ test('a mirror is stale while a transaction whose coordinator is down has locked
 });
 
 for (const splits of ['', 'm'])
-  test(`a stale mirror starts without a quorum after a crash, with the splits '${splits}'`, async () => {
+  test(`a mirror with consistency 'stale' opens without a quorum after a crash, with the splits '${splits}'`, async () => {
     await using harness = await ShardedHarness.open({ seed: 3, nodes: 3, splits });
     const run = <T>(call: Promise<T>) => harness.runUntilDone(call);
     for (const key of 'az') await run(harness.textKv.put(key, 'old'));
-    // The commit index is stored with the next entry, such as the confirmation of the service's previous mirror.
+    // A commit index becomes durable only with the next entry. Opening a mirror appends one, as the application's
+    // mirror would have done before the crash.
     (await run(harness.textKv.mirror())).close();
     await harness.runFor(3_000);
     await harness.crash(1, 2, 3);

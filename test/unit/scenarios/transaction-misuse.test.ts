@@ -57,7 +57,7 @@ scenario('unrelated callers, other stores and work that outlives a callback may 
   await Promise.all([slow, unrelated, later]);
 });
 
-scenario('an increment stops at its bounds, and takes its transaction with it', async ({ textKv: kv }) => {
+scenario('an increment beyond its bounds is refused, and so is its transaction', async ({ textKv: kv }) => {
   const refusal = { code: 'ERAFT_OUT_OF_RANGE', outcome: 'not-applied' };
   await kv.increment('9', 3, { max: 3, ttlMs: 60_000 });
   const orders = await Promise.allSettled([1, 2, 3, 4, 5].map(() => kv.increment('9', -1, { min: 0 })));

@@ -119,7 +119,7 @@ test('a node with a damaged users file does not fall back to the table in its st
   await using harness = await open(7202);
   const acceptsAda = await addUser(harness, 'ada');
   await harness.runUntilDone(harness.textKv.put('k', 'v')); // Makes the commit index of the user durable.
-  usersFileOf(harness, 3).saveUsers(0, new Uint8Array(0));
+  usersFileOf(harness, 3).saveUsers(/* revision */ 0, new Uint8Array(0)); // A damaged file is read as no bytes.
   await harness.runFor(1_000);
   await harness.crash(1, 2, 3);
   await harness.start(3);
@@ -129,11 +129,12 @@ test('a node with a damaged users file does not fall back to the table in its st
   await harness.runUntil(acceptsAda, 'node 3 to load the users of the leader');
 });
 
-test('a saved table that contradicts the leader is replaced, and confirms no revocation meanwhile', async (t) => {
+test('a node replaces a table that contradicts the leader, and confirms no revocation until it has saved the new one', async (t) => {
   await using harness = await open(7202);
   const acceptsEve = await addUser(harness, 'eve');
   const file = usersFileOf(harness, 3);
-  file.saveUsers(2 ** 40, file.savedUsers() ?? assert.fail());
+  const revisionAheadOfLeader = 2 ** 40;
+  file.saveUsers(revisionAheadOfLeader, file.savedUsers() ?? assert.fail());
   await harness.runFor(1_000);
   await harness.crash(3);
   await harness.start(3);

@@ -1,4 +1,4 @@
-// Clients and request handlers turn a failed assertion into an error response, which must not hide it from the simulator.
+// Clients and request handlers turn a failed assertion into an error response. The simulator must still detect it.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { invariant } from '../../../ts/base/invariant.js';

@@ -24,7 +24,10 @@ test('the simulator recognizes the messages with which the engine reports storag
   }
 });
 
-/** Injects two I/O errors into node 1, and then ends its process in each of the given ways at the same instant. */
+/**
+ * Injects I/O errors into the first and the tenth next file operation of node 1. Then ends its process in each of the
+ * given ways at the same instant: 'power' is a crash, and 'process' a graceful stop.
+ */
 async function killWithPendingErrors(sim: Simulation, modes: readonly ('power' | 'process')[]) {
   const tasks: (() => Promise<void>)[] = [];
   const deps: Partial<ProcessSupervisorDeps> = { cluster: sim, enqueueTask: (task) => void tasks.push(task) };

@@ -318,22 +318,12 @@ const CASES: Readonly<Record<string, (fixture: Fixture) => void>> = {
     fixture.checker.check();
   },
   'RejectedNotApplied: batch 1/7/1 was rejected with ERAFT_UNAVAILABLE': (fixture) => {
-    const connections = [{}, {}] as const;
-    fixture.sendWrite(connections[0], 1);
-    fixture.write([1], ['1/1'], /* durable */ true, null, ['7/1']);
-    fixture.rejectWrite(connections[0], 1, 'ERAFT_OUTCOME_UNKNOWN');
-    fixture.sendWrite(connections[1], 1);
-    // Legal, because batches that were sent more than once are exempt.
-    fixture.rejectWrite(connections[1], 1, 'ERAFT_UNAVAILABLE');
-    fixture.sendWrite(connections[0], 1);
-    fixture.rejectWrite(connections[0], 1, 'ERAFT_UNAVAILABLE');
-    // The violation: a batch is sent once, rejected as not applied, and logged anyway. Its id is
-    // group/session/sequence.
-    const other = new Fixture();
-    other.sendWrite(connections[0], 1);
-    other.rejectWrite(connections[0], 1, 'ERAFT_UNAVAILABLE');
-    other.write([1], ['1/1'], /* durable */ true, null, ['7/1']);
-    other.checker.check();
+    // The batch's id in the message is group/session/sequence.
+    const connection = {};
+    fixture.sendWrite(connection, 1);
+    fixture.rejectWrite(connection, 1, 'ERAFT_UNAVAILABLE');
+    fixture.write([1], ['1/1'], /* durable */ true, /* hardState */ null, ['7/1']);
+    fixture.checker.check();
   },
   OneCluster: (fixture) => {
     for (const [id, clusterId] of [
@@ -372,3 +362,17 @@ for (const [name, scenario] of Object.entries(CASES)) {
     assert.throws(() => scenario(fixture), new RegExp(name));
   });
 }
+
+test('a logged batch may be rejected with an unknown outcome, and as not applied once it was sent again', () => {
+  const fixture = new Fixture();
+  const connections = [{}, {}] as const;
+  assert.doesNotThrow(() => {
+    fixture.sendWrite(connections[0], 1);
+    fixture.write([1], ['1/1'], /* durable */ true, /* hardState */ null, ['7/1']);
+    fixture.rejectWrite(connections[0], 1, 'ERAFT_OUTCOME_UNKNOWN');
+    fixture.sendWrite(connections[1], 1);
+    fixture.rejectWrite(connections[1], 1, 'ERAFT_UNAVAILABLE');
+    fixture.sendWrite(connections[0], 1);
+    fixture.rejectWrite(connections[0], 1, 'ERAFT_UNAVAILABLE');
+  });
+});

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { DAMAGE_FAULTS, FAULTS, SHUTDOWN_FAULTS, SPACE_FAULTS } from '../../simulation/faults/names.js';
 import { applySettings, describeOptions, drawOptions, overridesOf } from '../../simulation/options.js';
 import { replayCommand } from '../../simulation/run-seed.js';
 
@@ -20,11 +21,12 @@ test('an unknown option or an invalid value is rejected', () => {
     assert.throws(() => applySettings(drawOptions(1), [setting]), Error, setting);
 });
 
-test('options vary between seeds, and every fault is drawn for some of them', () => {
+test('options vary between seeds, and every fault that is not opt-in is drawn for some of them', () => {
   const drawn = Array.from({ length: 200 }, (_, i) => drawOptions(i));
   for (const name of ['nodes', 'clients', 'segmentBytes', 'loss', 'electionTimeoutMs', 'maxLogBytes'] as const)
     assert.ok(new Set(drawn.map((options) => options[name])).size >= 3, name);
-  const counts = new Map<string, number>();
+  const drawable = [...FAULTS, ...SHUTDOWN_FAULTS, ...SPACE_FAULTS, ...DAMAGE_FAULTS];
+  const counts = new Map<string, number>(drawable.map((fault) => [fault, 0]));
   for (const { faults } of drawn) for (const fault of faults) counts.set(fault, (counts.get(fault) ?? 0) + 1);
   for (const [fault, count] of counts) assert.ok(count > 20 && count < 180, `${fault}: ${count} of 200`);
 });

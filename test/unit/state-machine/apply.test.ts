@@ -26,6 +26,7 @@ class SlowList extends ListStateMachine {
 }
 
 test('the size of a call follows the cost of its commands, but not its fixed cost', () => {
+  // A call has at most 64 commands. It is sized to take 10 ms, or twice its fixed cost if that is longer.
   for (const [fixedMs, commandMs, expected] of [
     [0, 0, 64],
     [0, 1, 10],
@@ -62,8 +63,10 @@ test('commands are applied while an array of strings is written, and do not chan
   await Promise.all(Array.from({ length: 20 }, () => node.propose('x'.repeat(1_000_000))));
   const applied = new Promise((resolve) => {
     stateMachine.snapshot = () => {
-      // With the array itself, the snapshot would end here.
-      queueMicrotask(() => resolve(stateMachine.items.splice(0) && node.propose('during')));
+      queueMicrotask(() => {
+        stateMachine.items.length = 0; // This would truncate the snapshot, if the node had not copied the array.
+        resolve(node.propose('during'));
+      });
       return stateMachine.items;
     };
   });

@@ -22,7 +22,7 @@ test('close ends a running snapshot and the leadership before it resolves', asyn
   assert.deepEqual([events, node.leader], [['follower', 'snapshot ended'], undefined]);
 });
 
-test('an async snapshot method that throws fails only that snapshot', async () => {
+test('a snapshot method that returns a rejected promise causes a TypeError, and no unhandled rejection', async () => {
   await using fixture = new Fixture();
   const stateMachine = Object.assign(new ListStateMachine(), { snapshot: async () => assert.fail() });
   const node = await fixture.open('a', { stateMachine });

@@ -39,11 +39,10 @@ class SlowSnapshotStateMachine extends ListStateMachine {
   }
 }
 
-test('the parts of a snapshot are restored unchanged for any chunk size', async () => {
+test('the pieces of a snapshot are restored unchanged for any chunk size', async () => {
   const property = fc.asyncProperty(fc.array(fc.uint8Array()), fc.integer({ min: 1, max: 20 }), async (pieces, size) =>
     assert.deepEqual(
-      // Pieces are the parts that a state machine's snapshot yields. They are stored in fixed-size chunks, each piece
-      // with a 4-byte length prefix.
+      // Each piece is stored with a 4-byte length prefix.
       await Readable.from(
         unpackPieces(packChunks(pieces, size), 4 * pieces.length + Buffer.concat(pieces).length),
       ).toArray(),

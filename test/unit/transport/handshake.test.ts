@@ -1,8 +1,6 @@
 // Tests the peer handshake: a rejection must name the right node as the cause.
 //
-// Peers start a connection by exchanging hellos, which identify the sender. A directory id is the random id of a node's
-// data directory, and `knownDirectoryId` is the one that the sender has on record for the receiver. The bootstrap id is
-// a hash of the cluster's initial configuration.
+// In a hello, `knownDirectoryId` is the directory id that the sender has on record for the receiver.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { toBuildInfo } from '../../../ts/base/feature-level.js';
@@ -14,7 +12,7 @@ import { goldenFile } from '../../support/golden.js';
 // Compares a text with a named section of handshake.golden.
 const assertGolden = goldenFile(import.meta.url);
 
-/** The first feature level (version of replicated behaviour), which every node supports. */
+/** The first feature level, which every node supports. */
 const FEATURE_LEVEL = BUILD.levels[0];
 
 /** Returns node 1, with the directory id 'new'. By default it knows no other member, as after its data was wiped. */
@@ -43,13 +41,18 @@ test('a node whose data was wiped reports its own identity mismatch, not that it
   const rejection = validateHello(localIdentity({}), hello({ knownDirectoryId: 'old' }), /* dialledId */ null);
   assert.deepEqual([rejection?.code, rejection?.subjectNode], ['ERAFT_IDENTITY_MISMATCH', 1]);
   assertGolden('emptied replica', rejection?.publicReason ?? '');
-  // The peer also claims to be node 1.
+});
+
+test('a peer that claims the id of this node is rejected as a configuration error', () => {
   const duplicateId = validateHello(
     localIdentity({}),
     hello({ knownDirectoryId: 'new', node: 1, directoryId: 'other' }),
-    null,
+    /* dialledId */ null,
   );
   assert.equal(duplicateId?.code, 'ERAFT_CONFIG');
+});
+
+test('a peer that is no longer a member is told so', () => {
   // Node ids up to 4 have been assigned, and node 2 is not a member, so it must have been removed.
   const removedPeer = validateHello(
     localIdentity({ highestNodeId: 4 }),

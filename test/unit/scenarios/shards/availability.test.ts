@@ -5,7 +5,10 @@ import { test } from 'node:test';
 import { ShardedHarness } from '../../../support/simulated/sharded-harness.js';
 import { fillDisk } from '../../../support/simulated/simulation.js';
 
-/** Five nodes vote in the meta group. Key 1 is on nodes 1 to 3, led by node 2. Key 9 is on nodes 3 to 5, led by node 4. */
+/**
+ * Five nodes vote in the meta group. The shard of key '1' is on nodes 1 to 3, and led by node 2. That of key '9' is on
+ * nodes 3 to 5, and led by node 4.
+ */
 async function openCluster(): Promise<ShardedHarness> {
   const harness = await ShardedHarness.open({ seed: 1, nodes: 5, splits: '5' });
   const { cluster } = harness;
@@ -18,7 +21,10 @@ async function openCluster(): Promise<ShardedHarness> {
 
 const write = (harness: ShardedHarness) => harness.runUntilDone(harness.client.put('9', new Uint8Array(20_000)));
 
-/** Returns the signals of node 1, which has no replica of key 9, and the running nodes that fail the strict probe. */
+/**
+ * Returns the signals of node 1, which has no replica of key '9'. `needed` lists the nodes that it does not consider
+ * safe to stop. `unready` lists the running nodes that fail their own strict readiness probe.
+ */
 async function readSignals(harness: ShardedHarness) {
   const { sim } = harness;
   const observer = sim.kvNode(1);

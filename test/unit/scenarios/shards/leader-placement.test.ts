@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { FIRST_SHARD } from '../../../../ts/placement/shard-map-cache.js';
 import { DIGIT_KEYS, ShardedHarness } from '../../../support/simulated/sharded-harness.js';
 
 const leadingNodes = async (harness: ShardedHarness): Promise<number[]> => [
@@ -72,5 +73,5 @@ test('the participants of cross-shard transactions report load', async (t) => {
   await harness.runUntilDone(harness.textKv.transact(['1', '7'].map((key) => ({ increment: key, by: 1 }))));
   await harness.runFor(300);
   const reported = mock.calls.flatMap(({ arguments: [, report] }) => report.leaders.map(({ group }) => group));
-  assert.deepEqual(new Set(reported), new Set([2, 3]));
+  assert.deepEqual(new Set(reported), new Set([FIRST_SHARD, FIRST_SHARD + 1]));
 });

@@ -113,7 +113,7 @@ test('a blocked linearizable read fails with ERAFT_NOT_LEADER when its leader is
     reader.sendCapacity = 'none';
     const request = reader.send(oldLeader, read());
     await harness.runFor(100);
-    // Suspend the leader's machine, which breaks its connections. When it resumes, its replica still considers itself
+    // Pause the leader's process, and break its connections. When it resumes, its replica still considers itself
     // the leader.
     const others = sim.ids.filter((id) => id !== oldLeader);
     sim.node(oldLeader).clock?.pause();

@@ -18,7 +18,7 @@ function delayLaterResolveSteps(harness: ShardedHarness): void {
   let resolveCount = 0;
   const isLater = (from: number, frame: Uint8Array): boolean =>
     isTxnStep(COMMAND.resolve)(from, frame) && resolveCount++ > 0;
-  delayMessages(harness, [isLater], /* delaysMs */ [300], /* times */ Number.POSITIVE_INFINITY);
+  delayMessages(harness, [isLater], /* delays */ [300], /* times */ Number.POSITIVE_INFINITY);
 }
 
 /**

@@ -41,6 +41,11 @@ const connectClient = async (harness: ShardedHarness): Promise<Store> => (await 
  */
 const RESOLUTION_STEPS = [isTxnStep(COMMAND.resolve), isTxnStep(COMMAND.decide)];
 
+/** Drops every matching message, until the next call of this function or of `delayMessages`. */
+function dropMessages(harness: ShardedHarness, matchers: typeof RESOLUTION_STEPS): void {
+  delayMessages(harness, matchers, /* delays */ [], /* times */ Number.POSITIVE_INFINITY);
+}
+
 test('a read after the response sees the transaction, even if the participant has not resolved it yet', async () => {
   await using harness = await openDisjointShards(5201);
   const kv = harness.textKv;
@@ -93,7 +98,7 @@ test('a coordinator with slow disks still forgets the finished transaction', asy
   };
   // Drop the participant's abort requests. They would prompt the coordinator to finish the transaction, which it must
   // do on its own here.
-  delayMessages(harness, [isTxnStep(COMMAND.decide)], [], Number.POSITIVE_INFINITY);
+  dropMessages(harness, [isTxnStep(COMMAND.decide)]);
   stall(true);
   const slow = incrementAll(harness.textKv, '17');
   await harness.runFor(700);
@@ -115,7 +120,8 @@ test('a participant stays locked while the coordinator waits for another partici
 
 test('delayed duplicates of the prepare and resolve steps do not restore an old value', async () => {
   await using harness = await openDisjointShards(5205);
-  delayMessages(harness, [isTxnStep(COMMAND.requestPrepare), isTxnStep(COMMAND.resolve)], [0.3, 300], 2);
+  // Each of the two messages arrives after 0.3 ms, and again after 300 ms.
+  delayMessages(harness, [isTxnStep(COMMAND.requestPrepare), isTxnStep(COMMAND.resolve)], [0.3, 300], /* times */ 2);
   await harness.runUntilDone(incrementAll(harness.textKv, '17'));
   await harness.runUntilDone(harness.textKv.put('1', 'later'));
   await harness.runFor(400);
@@ -125,16 +131,16 @@ test('delayed duplicates of the prepare and resolve steps do not restore an old 
 
 test('locked keys that a split moves to a child shard still receive the writes of the transaction', async () => {
   await using harness = await openDisjointShards(5206);
-  delayMessages(harness, RESOLUTION_STEPS, [], Number.POSITIVE_INFINITY);
+  dropMessages(harness, RESOLUTION_STEPS);
   await harness.runUntilDone(incrementAll(harness.textKv, '137'));
   await harness.runUntilDone(harness.cluster.split('2'));
   await moveShard(harness, '3', PARTICIPANT.nodes);
   await harness.runFor(2_000);
   // Let resolve steps through again, but keep dropping abort requests, so that the coordinator must find the moved keys
   // itself.
-  delayMessages(harness, [isTxnStep(COMMAND.decide)], [], Number.POSITIVE_INFINITY);
+  dropMessages(harness, [isTxnStep(COMMAND.decide)]);
   await harness.runFor(3_000);
-  delayMessages(harness, [], []); // Deliver all messages again.
+  dropMessages(harness, []); // Deliver all messages again.
   assert.deepEqual(await readValues(harness, '137'), ['1', '1', '1']);
   await waitForNoTransactions(harness);
 });
@@ -160,10 +166,10 @@ test('a transaction is applied once and unlocks its keys when either leader cras
 
 test('after all nodes restart, the new leaders resolve an orphaned transaction', async () => {
   await using harness = await openDisjointShards(5208);
-  delayMessages(harness, RESOLUTION_STEPS, [], Number.POSITIVE_INFINITY);
+  dropMessages(harness, RESOLUTION_STEPS);
   await harness.runUntilDone(incrementAll(harness.textKv, '17'));
   await harness.crash(...harness.sim.ids);
-  delayMessages(harness, [], []); // Deliver all messages again.
+  dropMessages(harness, []); // Deliver all messages again.
   await harness.start(...harness.sim.ids);
   await harness.runFor(5_000);
   await waitForNoTransactions(harness);
@@ -237,13 +243,13 @@ test('the pages of an unresolved write set are in a backup, and survive a split 
   };
   const elements = Array.from({ length: 40 }, (_, i) => `${i}`.padEnd(40_000));
   for (const key of '28') await redis('RPUSH', key, ...elements);
-  delayMessages(harness, RESOLUTION_STEPS, [], Number.POSITIVE_INFINITY);
+  dropMessages(harness, RESOLUTION_STEPS);
   const script = "redis.call('lpop', '2') for i = 1, 39 do redis.call('lmove', '8', '2', 'left', 'right') end";
   await redis('EVAL', `${script} redis.call('lmove', '8', '4', 'left', 'right')`, '3', '2', '4', '8');
   await harness.runUntilDone(harness.cluster.split('3'));
   const pendingPages = await backedUpPages();
   await harness.crash(...harness.sim.ids);
-  delayMessages(harness, [], []); // Deliver all messages again.
+  dropMessages(harness, []); // Deliver all messages again.
   await harness.start(...harness.sim.ids);
   await harness.runFor(5_000);
   await waitForNoTransactions(harness);

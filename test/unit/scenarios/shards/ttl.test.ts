@@ -47,6 +47,7 @@ test('every kind of read returns the remaining TTL on an idle shard', async () =
     await kv.put('1', 'b', { ttlMs: Number.MAX_SAFE_INTEGER });
     assert.ok(Number.isSafeInteger((await kv.getEntry('1'))?.ttlMs));
 
+    // A snapshot still has a key that expires after it was taken, and reports the minimum TTL of 1 ms for it.
     await kv.touch('1', 300);
     const snapshot = await kv.snapshot({ lt: '2' });
     await harness.sleep(500);
