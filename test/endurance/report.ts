@@ -1,5 +1,5 @@
 // The record of an endurance run: a directory with a timeline, and the list of failures. A failure does not end the
-// run, so that one run finds as many faults as possible.
+// run, so that one run finds as many bugs as possible.
 import { appendFileSync, mkdtempSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

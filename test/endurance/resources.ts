@@ -22,8 +22,8 @@ const SERIES = [
 const formatBytes = (bytes: number): string => `${(bytes / MiB).toFixed(1)} MiB`;
 
 /**
- * Returns the size of this process's live objects and buffers. Its RSS is unsuitable for detecting a leak in the clients,
- * because the process also verifies whole backups, and its RSS does not fall back after such a peak.
+ * Returns the size of this process's live objects and buffers. Its RSS is unsuitable for detecting a leak in the
+ * clients, because the process also verifies whole backups, and its RSS does not fall back after such a peak.
  */
 function retainedBytes(): number {
   // Buffers are freed in the background. The second collection waits for that.

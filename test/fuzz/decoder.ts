@@ -56,8 +56,8 @@ const GUARD_BYTES = Buffer.alloc(64, 0xee);
  * Checks an accepted input: bounded output size, no reads outside the input, the encode round trip, and the decoder's
  * own `check`.
  */
-export async function checkInvariants(testedCodec: Decoder, input: Buffer, value: unknown): Promise<void> {
-  const normalized = normalize(testedCodec, value);
+export async function checkInvariants(subject: Decoder, input: Buffer, value: unknown): Promise<void> {
+  const normalized = normalize(subject, value);
   const bytes = JSON.stringify(normalized).length;
   assert.ok(
     bytes <= OUTPUT_SLACK_BYTES + OUTPUT_GROWTH_MAX * input.length,
@@ -68,23 +68,23 @@ export async function checkInvariants(testedCodec: Decoder, input: Buffer, value
     -GUARD_BYTES.length,
   );
   assert.deepEqual(
-    normalize(testedCodec, await testedCodec.decode(guardedInput)),
+    normalize(subject, await subject.decode(guardedInput)),
     normalized,
     'ReadOutOfBounds: the result depends on bytes outside the input',
   );
-  if (testedCodec.encode)
-    assert.deepEqual(normalize(testedCodec, await testedCodec.decode(bufferOf(testedCodec.encode(value)))), normalized);
-  await testedCodec.check?.(value, input);
+  if (subject.encode)
+    assert.deepEqual(normalize(subject, await subject.decode(bufferOf(subject.encode(value)))), normalized);
+  await subject.check?.(value, input);
 }
 
 /** Converts a decoded value to plain JSON data for comparison, and asserts that its numbers are safe integers. */
-function normalize(testedCodec: Decoder, value: unknown): unknown {
-  if (typeof value === 'number' && !testedCodec.allowsUnsafeNumbers)
+function normalize(subject: Decoder, value: unknown): unknown {
+  if (typeof value === 'number' && !subject.allowsUnsafeNumbers)
     assert.ok(Number.isSafeInteger(value), `UnsafeInteger: ${value}`);
   if (typeof value !== 'object' || value === null) return String(value);
   if (value instanceof Uint8Array) return Buffer.from(value).toString('hex');
-  if (value instanceof Map || Array.isArray(value)) return [...value].map((item) => normalize(testedCodec, item));
-  return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, normalize(testedCodec, item)]));
+  if (value instanceof Map || Array.isArray(value)) return [...value].map((item) => normalize(subject, item));
+  return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, normalize(subject, item)]));
 }
 
 /**

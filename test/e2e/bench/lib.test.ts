@@ -107,15 +107,19 @@ test('all builds load the uWebSockets.js that one of them has installed, and its
   assert.deepEqual(uwsVersion(), { copy: '1.2.3' });
 });
 
-test('closing a workspace ends its processes and deletes its directory, and leaves its parent alone', async () => {
-  await using parent = Workspace.create('test');
-  const workspace = parent.child();
-  const [outer, inner] = [parent.start('sleep', ['60']), workspace.child().start('sleep', ['60'])];
+test('running a command returns its output, or rejects with its exit code and error output', async () => {
+  await using workspace = Workspace.create('test');
   assert.equal(await workspace.run(process.execPath, ['-e', 'console.log(1)']), '1\n');
   await assert.rejects(
     workspace.run(process.execPath, ['-e', 'console.error("why"); process.exit(3)']),
     /exit 3.*why/s,
   );
+});
+
+test('closing a workspace ends its processes and deletes its directory, and leaves its parent alone', async () => {
+  await using parent = Workspace.create('test');
+  const workspace = parent.child();
+  const [outer, inner] = [parent.start('sleep', ['60']), workspace.child().start('sleep', ['60'])];
   await workspace[Symbol.asyncDispose]();
   assert.deepEqual([inner.running, existsSync(workspace.dir)], [false, false]);
   assert.deepEqual([outer.running, existsSync(parent.dir)], [true, true]);
@@ -164,7 +168,7 @@ test('a process that exceeds its memory limit is killed, and the cgroup is remov
   ]);
   limitProcesses(limited, [hog.pid], { controller: 'memory', bytes: 2 ** 27 });
   const proc = (file: string): string => readFileSync(`/proc/${hog.pid}/${file}`, 'utf8');
-  const dir = findCgroup('memory', proc('cgroup'), proc('mountinfo'))?.dir ?? '';
+  const dir = findCgroup('memory', proc('cgroup'), proc('mountinfo'))?.dir ?? assert.fail('no memory cgroup');
   hog.handle.stdin?.write('start');
   await hog.exited;
   assert.equal(hog.handle.signalCode, 'SIGKILL');

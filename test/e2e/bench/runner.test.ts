@@ -1,4 +1,5 @@
-// Tests the runner's command line, the order of its measurements, and its comparison of two builds.
+// Tests the runner's command line, the order of its measurements, and its comparison of two builds. A *turn*
+// here is one measurement of one system within a round. A *gate* is a figure that counts towards the verdict.
 //
 // Needs: Linux
 import assert from 'node:assert/strict';
@@ -48,6 +49,7 @@ test('every round starts the systems again, their order alternates, and a round 
   const plan = { subjects: [subject('a'), subject('b')], cases: { only: null }, turnsOf: () => 2, timeoutMinutes: 1 };
   const rows = await runRounds({ ...plan, isComplete: (_, rounds) => rounds === 2 }, contextIn(workspace));
   assert.equal(events.join(), 'start a,start b,a,b,b,a,stop b,stop a,start b,start a,b,a,a,b,stop a,stop b');
+  // Two turns share the 3 seconds. Positions count from 1 in `events`: in the first round, a has 3 and 6, b 4 and 5.
   assert.deepEqual(
     rows.map(({ system, rounds }) => [system, ...rounds.map(({ figures }) => figures)]),
     ['a', 'b'].map((system) => [system, { seconds: 1.5, position: 4.5 }, { seconds: 1.5, position: 12.5 }]),
@@ -176,6 +178,7 @@ test("--against runs the other build's server and client in new processes in eac
   const { code, output, results } = await runBench('kv', '--smoke', '--only', 'get, 64', '--against', workspace.dir);
   const { changes, verdict } = results?.comparison ?? assert.fail(output);
   assert.equal(code, { worse: 3, inconclusive: 4, better: 0, 'no change': 0 }[verdict], output);
+  // Each of the two rounds starts three nodes and one client.
   assert.equal(readFileSync(loaded, 'utf8'), `${'cli/main.js '.repeat(3)}client.js `.repeat(2));
   for (const figure of [RATE, CPU, 'leader: main, µs', 'client: main, µs']) {
     const change = changes.find((each) => each.figure === figure);

@@ -18,6 +18,7 @@ interface Transfer {
   readonly to: string;
   readonly amount: number;
   readonly beganAtMs: number;
+  /** Infinity until the transfer is acknowledged. */
   acknowledgedAtMs: number;
 }
 

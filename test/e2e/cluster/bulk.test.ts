@@ -20,6 +20,7 @@ async function loadAndVerify(store: KeyValue): Promise<void> {
     values.every((value, i) => value === `${CALLS - KEYS + (i % KEYS)}`),
     'the last put of each key must win',
   );
+  // Copies all keys with `putAll`. They are digits, so the bound keeps the copies out of the scan.
   const numbers = store.as('utf8', 'json');
   assert.deepEqual(await numbers.namespace('copy/').putAll(numbers.scan({ lt: 'a' })), { count: KEYS });
   assert.equal(await kv.get('copy/7'), values[7]);

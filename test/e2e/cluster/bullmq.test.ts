@@ -119,6 +119,7 @@ test('each acknowledged job completes once, through leader crashes, splits and m
   const ordersShard = async () => (await client.cluster.shards()).shards[1] ?? assert.fail();
   const steps = [
     async () => await restart(await cluster.leader()),
+    // A split among the keys of one queue is refused. A split between the two queues is allowed.
     () => assert.rejects(client.cluster.split(`${PREFIX}:orders:job-5`), { code: 'ERAFT_NEEDS_FORCE' }),
     () => client.cluster.split(`${PREFIX}:orders:`),
     // Node 3 gets the queue from a snapshot, and then serves it.

@@ -2,7 +2,7 @@
 //
 // Needs: Linux, gcc
 import assert from 'node:assert/strict';
-import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { type Client, EraftError } from '../../../ts/client.js';
@@ -30,6 +30,7 @@ async function waitForCatchUp(client: Client): Promise<void> {
   await eventually(async () => {
     const { nodes } = await client.status();
     assert.ok(nodes.every(({ reachable }) => reachable));
+    // Fixes the target at the highest commit index in the first poll that reaches all nodes.
     targetIndex = Math.min(targetIndex, Math.max(...nodes.map(({ commitIndex = 0 }) => commitIndex)));
     assert.ok(nodes.every(({ appliedIndex = 0 }) => appliedIndex >= targetIndex));
   });
@@ -94,7 +95,7 @@ test('a node whose data directory was wiped does not count towards a quorum unde
     await cluster.waitForLog(wiped, 'ERAFT_IDENTITY_MISMATCH');
     // If the wiped node's vote or acknowledgement counted, it would form a quorum with the leader.
     await cluster.kill(other);
-    await assert.rejects(client.put('b', '2', { timeoutMs: 3_000 }), (error) => EraftError.is(error));
+    await assert.rejects(client.put('b', '2', { timeoutMs: 3_000 }), { code: /^ERAFT_(TIMEOUT|UNAVAILABLE)$/ });
     await cluster.start(other);
     await client.put('c', '3', { timeoutMs: 30_000 });
   });
@@ -114,8 +115,9 @@ test('a node with a corrupt acknowledged entry reports the corruption, repairs i
     // Flip one bit of key k25 in the WAL segment file that contains it.
     const logDir = join(cluster.dataDir(damaged), 'log');
     const names = readdirSync(logDir).sort();
-    const segment = join(logDir, names.find((name) => readFileSync(join(logDir, name)).includes('k25')) ?? '');
-    assert.ok(existsSync(segment), 'a WAL segment must contain the entry');
+    const segmentName = names.find((name) => readFileSync(join(logDir, name)).includes('k25'));
+    assert.ok(segmentName, 'a WAL segment must contain the entry');
+    const segment = join(logDir, segmentName);
     const bytes = readFileSync(segment);
     const offset = bytes.indexOf('k25');
     bytes[offset] = (bytes[offset] ?? 0) ^ 1;
@@ -123,9 +125,9 @@ test('a node with a corrupt acknowledged entry reports the corruption, repairs i
     await cluster.start(damaged);
     await cluster.waitForLog(damaged, '"event":"log-repaired"');
     assert.match(cluster.log(damaged), /"event":"log-damaged"/);
-    const quarantined = readdirSync(logDir).filter((name) => name.endsWith('.damaged'));
+    const damagedFiles = readdirSync(logDir).filter((name) => name.endsWith('.damaged'));
     assert.deepEqual(
-      quarantined.map((name) => readFileSync(join(logDir, name)).equals(bytes)),
+      damagedFiles.map((name) => readFileSync(join(logDir, name)).equals(bytes)),
       [true],
       'the corrupt segment must be preserved unchanged',
     );

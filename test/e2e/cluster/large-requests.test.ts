@@ -23,6 +23,7 @@ for (const splits of [[], LARGE_WORKLOAD_SPLITS])
     const terms = async () => (await client.status()).nodes.map(({ term }) => term);
     const before = await terms();
     for (const [name, run] of Object.entries(LARGE_WORKLOADS)) await t.test(name, () => run(redis, port));
+    // A script that runs until its cost budget is used up must not cause an election either.
     await assert.rejects(redis.eval('while true do end', 0), /cost-budget/);
     assert.deepEqual(await terms(), before);
   });

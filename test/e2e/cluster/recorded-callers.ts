@@ -44,7 +44,7 @@ export class RecordedCallers {
     this.#history = history;
   }
 
-  /** Has each caller make `calls` sequential calls. */
+  /** Has each caller make `callsPerCaller` sequential calls. */
   async run(callsPerCaller: number): Promise<void> {
     await Promise.all(
       this.#callers.map(async (caller) => {

@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { VERSION } from '../../../ts/base/version.js';
 import { EXIT } from '../../../ts/cli/exit.js';
+import type { Client } from '../../../ts/client.js';
 import { type CliResult, eraft } from '../../support/cli.js';
 import { withTempDir } from '../../support/directories.js';
 import { eventually } from '../../support/eventually.js';
@@ -14,6 +15,23 @@ import { makeNextVersion, NEXT_VERSION } from '../../support/next-version.js';
 import { freePort } from '../../support/ports.js';
 import { EXECUTABLE, ProcessCluster } from '../../support/process-cluster.js';
 import { AppendWorkload } from './append-workload.js';
+
+/** Waits until every node has applied all entries committed before the call, and returns the feature level. */
+async function waitForCatchUp(client: Client): Promise<number> {
+  let targetIndex = Number.POSITIVE_INFINITY;
+  for (;;) {
+    const { nodes, leader, featureLevel = 0 } = await client.status();
+    const isDone = nodes.every(({ appliedIndex = 0 }) => appliedIndex >= targetIndex);
+    if (isDone && leader !== null) return featureLevel;
+    // Fixes the target at the highest commit index in the first poll.
+    targetIndex = Math.min(targetIndex, Math.max(...nodes.map(({ commitIndex = 0 }) => commitIndex)));
+  }
+}
+
+function assertTooOld({ code, stderr }: Pick<CliResult, 'code' | 'stderr'>): void {
+  assert.equal(code, EXIT.environment, stderr);
+  assertMentions(stderr, 'ERAFT_VERSION', NEXT_VERSION);
+}
 
 test(
   'a rolling upgrade under load, with one node temporarily downgraded, fails no write and raises the feature level',
@@ -35,17 +53,6 @@ test(
           assert.equal(code, 0, stderr);
           return stdout;
         };
-        /** Waits until every node has applied all entries committed before the call, and returns the feature level. */
-        const waitForCatchUp = async (): Promise<number> => {
-          let targetIndex = Number.POSITIVE_INFINITY;
-          for (;;) {
-            const { nodes, leader, featureLevel = 0 } = await observer.status();
-            const isDone = nodes.every(({ appliedIndex = 0 }) => appliedIndex >= targetIndex);
-            if (isDone && leader !== null) return featureLevel;
-            // Fixes the target at the highest commit index in the first poll.
-            targetIndex = Math.min(targetIndex, Math.max(...nodes.map(({ commitIndex = 0 }) => commitIndex)));
-          }
-        };
         // Restores a backup with the old version.
         const restore = (backup: string) =>
           eraft(['restore', join(tempDir, backup), '--dir', join(tempDir, `${backup}-restored`)]);
@@ -54,7 +61,7 @@ test(
         load.start(8);
         await load.waitForWrites(50);
         await runCli('backup', join(tempDir, 'before'));
-        const oldLevel = await waitForCatchUp();
+        const oldLevel = await waitForCatchUp(observer);
         const [firstFollower = 0, secondFollower = 0] = cluster.ids.filter((id) => id !== leader);
 
         for (const [id, executable] of [
@@ -64,7 +71,7 @@ test(
           [secondFollower, nextExecutable],
         ] as const) {
           await cluster.restartWithVersion(id, executable);
-          assert.equal(await waitForCatchUp(), oldLevel);
+          assert.equal(await waitForCatchUp(observer), oldLevel);
           await load.waitForWrites(50);
         }
         // `eraft status` prints its warnings after a heading, the column names and one row per node.
@@ -84,14 +91,10 @@ test(
         await runCli('node', 'lead', String(firstFollower));
         await cluster.restartWithVersion(leader, nextExecutable);
         // Wait until the feature level has risen.
-        while ((await waitForCatchUp()) === oldLevel);
+        while ((await waitForCatchUp(observer)) === oldLevel);
         await eventually(async () => assert.deepEqual(await statusWarnings(), []));
         await load.waitForWrites(50);
 
-        const assertTooOld = ({ code, stderr }: Pick<CliResult, 'code' | 'stderr'>): void => {
-          assert.equal(code, EXIT.environment, stderr);
-          assertMentions(stderr, 'ERAFT_VERSION', NEXT_VERSION);
-        };
         await assert.rejects(cluster.restartWithVersion(secondFollower, EXECUTABLE));
         assertTooOld({ code: await cluster.waitForExit(secondFollower), stderr: cluster.log(secondFollower) });
         const addresses = [
@@ -103,7 +106,7 @@ test(
         const joinArgs = ['--dir', join(tempDir, 'new'), ...addresses, '--join', cluster.endpoints.join(',')];
         assertTooOld(await eraft(['serve', ...joinArgs]));
         await cluster.restartWithVersion(secondFollower, nextExecutable);
-        await waitForCatchUp();
+        await waitForCatchUp(observer);
         await runCli('backup', join(tempDir, 'after'));
         assertTooOld(await restore('after'));
         assert.equal((await restore('before')).code, 0);

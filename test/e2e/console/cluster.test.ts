@@ -53,7 +53,7 @@ describe('the web console of a cluster', { timeout: 240_000 }, () => {
       );
     });
 
-  test('shows the leader, and the activity of other nodes from before it was opened', async () => {
+  test('shows the leader and the activity of other nodes from before it was opened, and keeps the theme', async () => {
     // Sends requests until they show up in the trend, the time series behind the charts.
     for (let points: TrendPoint[] = []; !points.some((point) => point.writesPerSecond && point.readsPerSecond); ) {
       await client.put('greeting', 'hello');
@@ -90,6 +90,7 @@ describe('the web console of a cluster', { timeout: 240_000 }, () => {
       await page.getByRole('link', { name: 'Shards' }).click();
       await eventually(async () => {
         await client.get('greeting');
+        // The previous test wrote the only key: 'greeting' and 'hello' have 13 bytes together.
         assert.ok(await page.getByRole('row', { name: / 1 13 B [1-9]\d* ops?\/s/ }).isVisible());
       });
     }));
@@ -136,7 +137,7 @@ describe('the web console of a cluster', { timeout: 240_000 }, () => {
       await row.getByRole('img', { name: 'node 2 leads' }).waitFor();
     }));
 
-  test('shows the same findings as eraft doctor while nodes die, on a phone with the dark theme', () =>
+  test('shows the findings of eraft doctor while nodes die, then their crashes, on a phone in the dark theme', () =>
     visit(
       url,
       async (page) => {

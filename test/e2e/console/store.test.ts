@@ -137,11 +137,13 @@ describe('the web console of a store', { timeout: 240_000 }, () => {
         const tree = page.getByRole('region', { name: 'Key tree' });
         await waitForText(tree, 'big/');
         assert.deepEqual(await tree.getByRole('link').allInnerTexts(), ['Everything', 'big/', 'big0:', 'ü:', '\\xff/']);
+        // The first scan ends inside `big/`, and the second starts after that subtree.
         assert.equal(scans, 2);
         await tree.getByText('ü:').click();
         await button(tree, 'Look for more').click();
         await tree.getByText('69/').click();
         await button(page, 'ü:69/a').waitFor();
+        // The 5 links from above, and the 60 prefixes under `ü:`.
         assert.equal(await tree.getByRole('link').count(), 65);
         await page.goBack();
         await button(page, 'ü:10/a').waitFor();

@@ -37,7 +37,7 @@ async function assertAcceptsOptions(program: string, line: string): Promise<void
 export const NOT_RUN: readonly SkippedCommand[] = [
   {
     pattern: /^npm run bench -- (.*)$/,
-    reason: 'the benchmarks need an idle machine; test/e2e/bench runs each scenario with little data',
+    reason: 'the benchmarks need an idle machine; test/nightly/bench runs each scenario with little data',
     check: (options) => assertAcceptsOptions('build/bench/main.js', options),
   },
   {
@@ -48,7 +48,7 @@ export const NOT_RUN: readonly SkippedCommand[] = [
   {
     pattern: /^npm (?:run )?(start|build|test|pack:all|pack:server|proto|docs)$/,
     reason:
-      'these scripts rebuild the checkout under test; test/integration/cli, test/e2e/package, test/unit/checks and site.test.ts run the steps after the build',
+      'these scripts rebuild the checkout under test; test/integration/cli, test/e2e/package, test/unit/checks and test/nightly/docs run the steps after the build',
     check: assertHasScript,
   },
   {

@@ -57,9 +57,9 @@ test(
       assert.equal(noResponse.severity, 'critical');
       assertMentions(noResponse.explanation, 'ECONNREFUSED');
       assertGolden('report when no node answers', await doctor());
-      await writeFile(join(dir, 'neglected.mjs'), MISCONFIGURED_LAUNCHER);
+      await writeFile(join(dir, 'misconfigured.mjs'), MISCONFIGURED_LAUNCHER);
       // Starts only node 1, with the script as its executable. The cluster cannot form without nodes 2 and 3.
-      await cluster.restartWithVersion(1, join(dir, 'neglected.mjs'));
+      await cluster.restartWithVersion(1, join(dir, 'misconfigured.mjs'));
       assertGolden('remedy of not-formed', (await waitForFinding('not-formed', 'remedy', 2, 3)).remedy);
       await Promise.all([cluster.start(2), cluster.start(3)]);
       const client = await cluster.client();

@@ -242,8 +242,8 @@ function diagnoseBackup(fields: object, node = {}) {
   return diagnose({ ...clusterStatus(node), backup });
 }
 
-for (const [expected, { state, findings }] of CASES) {
-  test(`the diagnosis of the matching status is "${expected}"`, () => {
+for (const [i, [expected, { state, findings }]] of CASES.entries()) {
+  test(`the diagnosis of CASES[${i}] is "${expected}"`, () => {
     assert.equal([state, ...findings.map(({ code }) => code)].join(' '), expected);
     // No message may contain a missing or empty value.
     assert.doesNotMatch(JSON.stringify(findings), /undefined|NaN|""/);

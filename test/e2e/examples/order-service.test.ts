@@ -18,10 +18,15 @@ interface Order {
 // One name is a prefix of the other, which the index must tell apart.
 const CUSTOMERS = ['ada', 'adam'];
 const STOCK = { cup: 100_000, tea: 100_000, urn: 7 };
+/** The first key of each shard but the first. */
+const SPLIT_KEYS = ['orders/', 'stock/', 'stock/t'];
 
 const sorted = (orders: readonly Order[]): Order[] => orders.toSorted((a, b) => a.id.localeCompare(b.id));
 
-/** Sends a GET, or a PUT of `body`, to the servers in turn until one gives a definite answer. */
+/**
+ * Sends a GET, or a PUT of `body`, until the status is not 503. Each attempt reverses `urls` in place, so that attempts
+ * alternate between the two servers, also across calls.
+ */
 async function request(urls: string[], path: string, body?: object): Promise<{ status: number; json: unknown }> {
   const init = body && { method: 'PUT', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) };
   for (let attempt = 1; ; attempt++) {
@@ -54,7 +59,10 @@ async function readFeed(url: string, lastId: string | undefined, isLast: (orders
   return feed;
 }
 
-/** Places orders concurrently while `faults` runs, and returns those that were accepted. */
+/**
+ * Places orders concurrently while `faults` runs, and returns those that were accepted. `progress` waits until some
+ * more orders have been answered.
+ */
 async function placeOrdersDuring(
   urls: string[],
   faults: (progress: () => Promise<void>) => Promise<void>,
@@ -87,7 +95,7 @@ test('order service: stock, orders, index and feed agree after leaders are kille
   const cluster = await ProcessCluster.start();
   t.after(() => cluster.stop());
   const client = await cluster.client(cluster.endpoints, { timeoutMs: 60_000 });
-  for (const key of ['orders/', 'stock/', 'stock/t']) await client.cluster.split(key);
+  for (const key of SPLIT_KEYS) await client.cluster.split(key);
   const startServer = (): Promise<string> => {
     const env = { ERAFT_ENDPOINTS: cluster.endpoints.join(), PORT: '0' };
     const program = new Program([join(ROOT, 'examples/order-service/main.mjs')], env);
@@ -103,8 +111,11 @@ test('order service: stock, orders, index and feed agree after leaders are kille
   const accepted = await placeOrdersDuring(urls, async (progress) => {
     const { shards } = await client.cluster.shards();
     // Node 1 dies as the leader of the orders, and node 3 as the leader of the shard that coordinates the commits.
-    for (const node of [1, 3]) {
-      await client.cluster.lead(node, { shard: shards[node]?.id as number });
+    for (const { node, start } of [
+      { node: 1, start: 'orders/' },
+      { node: 3, start: 'stock/t' },
+    ]) {
+      await client.cluster.lead(node, { shard: shards[1 + SPLIT_KEYS.indexOf(start)]?.id as number });
       await progress();
       await cluster.kill(node);
       await progress();

@@ -53,6 +53,7 @@ async function exerciseListeners(store: Store): Promise<void> {
 }
 
 const SCENARIOS = {
+  /** Returns the key `count`, after four calls of `exercise`. Leaves a backup in backup.snap. */
   async embedded() {
     for (const thread of ['caller', 'worker'] as const) {
       await using store = await Store.open({ dir: 'data', thread, timeoutMs });
@@ -74,6 +75,7 @@ const SCENARIOS = {
     return null;
   },
 
+  /** Returns the key `count`, after two calls of `exercise`. */
   async cluster({ addresses = [], nodeTls, clientTls }: ScenarioInput) {
     const peers = Object.fromEntries(addresses.map((address, i) => [i + 1, address]));
     const stores = await Promise.all(

@@ -1,6 +1,6 @@
 // Fuzz targets for the paths, headers and bodies of HTTP requests. HTTP itself is parsed by node:http or
-// uWebSockets.js. Each entry pairs a decoder with valid samples, which the fuzzer mutates; see `Decoder` in
-// ../decoder.ts.
+// uWebSockets.js. The last entries cover cursors, tuple keys and the stored JSON of typed handles. Each entry pairs a
+// decoder with valid samples, which the fuzzer mutates; see `Decoder` in ../decoder.ts.
 import assert from 'node:assert/strict';
 import { toJsonBytes } from '../../../ts/base/bytes.js';
 import { formatTupleKey, parseTupleKey } from '../../../ts/base/tuple-text.js';
@@ -30,7 +30,7 @@ import { HEX_ID, jsonOf, KEY_A, KEY_M, KEY_Z, textOf } from './helpers.js';
 /**
  * One shard's part of a watch cursor, the token with which a client resumes a watch. It covers the keys [first, end),
  * at `position` in the shard's log of changes. `nextUnsentKey` is where the initial scan of existing keys continues, or
- * empty if no scan is in progress. `decodeCursor` also takes this object as the expected key range.
+ * absent if no scan is in progress. `decodeCursor` also takes this object as the expected key range.
  */
 const SHARD_CURSOR = { cluster: HEX_ID, group: 2, position: 5, first: KEY_A, end: KEY_Z };
 const withoutFieldX = (json: string): string =>
@@ -136,8 +136,8 @@ export const HTTP: Target = {
     check: ({ host, origin }) => assert.ok(origin === '' || origin === `http://${host}`),
   }),
   scanCursor: decoder({
-    samples: [encodeScanCursor(KEY_M, '', false)],
-    decode: (text) => rangeAfterCursor(SHARD_CURSOR, textOf(text), '', false),
+    samples: [encodeScanCursor(KEY_M, /* namespace */ '', /* reverse */ false)],
+    decode: (text) => rangeAfterCursor(SHARD_CURSOR, textOf(text), /* namespace */ '', /* reverse */ false),
     isExpectedError: (error) => /cursor/.test(String(error)),
     check: ({ first, end }) => assert.ok(KEY_A.compare(first) <= 0 && KEY_Z.compare(end) >= 0),
   }),

@@ -42,9 +42,7 @@ import { unpackPieces } from '../../../ts/state-machine/snapshot-framing.js';
 import { bufferOf, decoder, hasErrorCode, streamDecoder, type Target } from '../decoder.js';
 import { afterHeader, DIRECTORY_ID, EMPTY, HEX_ID, jsonOf, KEY_A, KEY_M } from './helpers.js';
 
-/**
- * Builds a target from `(decode, encode, ...sampleValues)`. The frame prefix is stripped from what `encode` returns.
- */
+/** Builds a `Decoder` for the head of a peer frame. See `afterHeader` for the parameters. */
 const peerFrameDecoder = afterHeader(PEER_PREFIX_BYTES);
 /** The same, for an encoding without a prefix. */
 const payloadDecoder = afterHeader(0);
@@ -166,17 +164,17 @@ function readIpcMessages(chunks: readonly Buffer[]): unknown[] | undefined {
   return socket.destroyed ? undefined : results;
 }
 
-async function readSnapshotParts(chunks: readonly Buffer[]): Promise<Uint8Array[]> {
+async function readSnapshotPieces(chunks: readonly Buffer[]): Promise<Uint8Array[]> {
   async function* source(): AsyncGenerator<Buffer> {
     yield* chunks;
   }
   const [results, bytes] = [[] as Uint8Array[], Buffer.concat(chunks).length];
-  for await (const part of unpackPieces(source(), bytes)) results.push(part);
+  for await (const piece of unpackPieces(source(), bytes)) results.push(piece);
   assert.equal(
-    // Each part is preceded by a 4-byte length.
+    // Each piece is preceded by a 4-byte length.
     4 * results.length + Buffer.concat(results).length,
     bytes,
-    'the decoded parts must account for all input bytes',
+    'the decoded pieces must account for all input bytes',
   );
   return results;
 }
@@ -298,7 +296,7 @@ export const PEERS: Target = {
   },
   'state-machine-snapshot': {
     samples: [bufferOf('\x05\0\0\0first\0\0\0\0\x05\0\0\0third')],
-    ...streamDecoder(readSnapshotParts),
+    ...streamDecoder(readSnapshotPieces),
     isExpectedError: hasErrorCode('ERAFT_DATA_DAMAGED'),
   },
 };

@@ -33,7 +33,7 @@ import { ChangePage } from '../../../ts/proto/generated/command/change-page.js';
 import { decodeHttpError, encodeTlsRejection } from '../../../ts/proto/http-error.js';
 import { decodeMembersReply } from '../../../ts/proto/members.js';
 import { decodeShardLayout } from '../../../ts/proto/placement.js';
-import { decodeReadResult, hasOverdueRedisKey } from '../../../ts/proto/read-batch.js';
+import { decodeReadResult, hasOverdueRedisKey, REDIS_RESULT_HEADER } from '../../../ts/proto/read-batch.js';
 import { decodeResultBatch } from '../../../ts/proto/result-batch.js';
 import { decodeQueryCost, decodeQueryResult, decodeScanPage } from '../../../ts/proto/scan-frames.js';
 import { decodeShardMap, encodeShardMap, type ShardMap, shardIndexOf } from '../../../ts/proto/shard-map.js';
@@ -67,8 +67,8 @@ function readAll<R extends { next(): boolean }>(reader: R, fields: (reader: R) =
 const readEntries = (reader: EntryReader) =>
   readAll(reader, (e) => [e.present ? e.revision : e.absenceToken, e.ttlMs, e.copyKey(), e.copyValue()]);
 
-/** Builds a watch response with two changes. Each is a 24-byte header, a one-byte key and a one-byte value. */
-const REDIS_REPLIES = Buffer.concat([Buffer.alloc(18, 1), Buffer.from(':1\r\n')]);
+/** The result of Redis reads: a header, in which every byte is 1, and then the replies. */
+const REDIS_REPLIES = Buffer.concat([Buffer.alloc(REDIS_RESULT_HEADER.bytes, 1), Buffer.from(':1\r\n')]);
 
 function buildRedisResult(): Uint8Array {
   const builder = new Builder();
@@ -78,9 +78,11 @@ function buildRedisResult(): Uint8Array {
   return builder.asUint8Array();
 }
 
+/** Builds a watch response with two changes. Each has a 24-byte header, a one-byte key and a one-byte value. */
 function buildChangePage(): Uint8Array {
   // The header starts with the kind (1 is a put), the cause, the key length (u16) and the value length (u32).
   const change = Buffer.concat([Buffer.concat([Buffer.of(1, 0, 1, 0, 1)], 24), KEY_A, KEY_Z]);
+  // If the high bit of the kind is set, an 8-byte expiry time follows the value.
   const changeWithTtl = Buffer.concat([Buffer.of(0x81), change.subarray(1), Buffer.of(9)], change.length + 8);
   const builder = new Builder(128);
   const changes = ChangePage.createChangesVector(builder, Buffer.concat([change, changeWithTtl]));

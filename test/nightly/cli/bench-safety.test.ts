@@ -27,6 +27,7 @@ function argumentsOf(line: string): string[] {
   return ['bench', workload, ...SMALL.split(' '), ...flags];
 }
 
+/** Runs a benchmark, checks its exit code, and returns its report. A run that is refused has no report. */
 async function bench(line: string, expectedCode: number = EXIT.ok, environment = env): Promise<BenchResult> {
   const { code, stdout, stderr } = await eraft(argumentsOf(line), { env: environment });
   assert.equal(code, expectedCode, stderr);
@@ -99,7 +100,7 @@ describe('eraft bench', { timeout: 600_000 }, () => {
   test('kept data is reused without a fill, refused for other options, and deleted without the keys of others', async () => {
     const { plan } = await bench('get --keep --value-size 78');
     const filled = await kv.as('utf8', 'bytes').getEntry(FIRST_KEY);
-    assert.equal((await keysOf()).length, plan.keys + 1);
+    assert.equal((await keysOf()).length, plan.keys + 1); // and the key `eraft-bench/dataset`
     assert.equal((await bench('get --keep --value-size 78')).misses, 0);
     await bench('get', EXIT.usage);
     assert.deepEqual(await kv.as('utf8', 'bytes').getEntry(FIRST_KEY), filled);
@@ -159,7 +160,7 @@ describe('eraft bench', { timeout: 600_000 }, () => {
   test('--data-size writes that much data, also for a workload that does not read', async () => {
     const line = 'bench put --data-size 100KiB --value-size 996 --duration 1 --warmup 0 --rate 1 --keep';
     assert.equal((await eraft(line.split(' '), { env })).code, EXIT.ok);
-    assert.equal((await keysOf()).length, 100 + 1);
+    assert.equal((await keysOf()).length, 100 + 1); // and the key `eraft-bench/dataset`
   });
 
   test('a second run is refused while the first is alive, and deletes its keys after it was killed', async () => {

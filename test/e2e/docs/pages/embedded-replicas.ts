@@ -85,6 +85,7 @@ async function addPod(sandbox: Sandbox, index: number): Promise<Pod> {
   const name = `${StatefulSet.metadata.name}-${StatefulSet.spec.ordinals.start + index}`;
   const machine = await addDeployMachine(sandbox, '.', 21 + index);
   const fields: Record<string, string> = { 'metadata.name': name, 'metadata.namespace': 'default' };
+  // The only variable from a ConfigMap is MUST_EXIST, which the page sets to false for the first start.
   for (const { name: variable, valueFrom } of CONTAINER.env)
     await machine.run(
       `export ${variable}=${valueFrom.configMapKeyRef ? 'false' : fields[valueFrom.fieldRef.fieldPath]}`,
@@ -118,6 +119,7 @@ export async function testEmbeddedKubernetes(sandbox: Sandbox, takeSnippet: Take
   const processes = await Promise.all(pods.map(({ machine }) => machine.start(COMMAND, /listening for clients/)));
   await updateDns(pods);
   await Promise.all(pods.map(waitUntilReady));
+  // The operator deletes the ConfigMap shop-bootstrap.
   for (const { machine } of pods) await machine.run('unset MUST_EXIST');
 
   sandbox.writeFile('app.mjs', nextVersion(app));

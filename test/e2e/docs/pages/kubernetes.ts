@@ -41,11 +41,12 @@ async function setUpPod(machine: Machine, pod: string, address: string): Promise
   const fields: Record<string, string> = {
     'metadata.name': pod,
     'metadata.namespace': 'default',
-    // The worker of the second pod has no zone.
+    // The Kubernetes worker node of the second pod has no zone label.
     "metadata.labels['topology.kubernetes.io/zone']": pod === 'eraft-2' ? '' : `zone-of-${pod}`,
   };
   await machine.run(`export ${shellQuote(IMAGE.variables)}`);
   for (const { name, value, valueFrom } of CONTAINER.env) {
+    // The only variable from a ConfigMap is ERAFT_MUST_EXIST, which the page sets to false for the first start.
     const bootstrapValue = valueFrom?.configMapKeyRef && 'false';
     await machine.run(`export ${name}=${value ?? bootstrapValue ?? fields[valueFrom.fieldRef.fieldPath]}`);
   }
@@ -59,7 +60,10 @@ async function setUpPod(machine: Machine, pod: string, address: string): Promise
   return { machine, name: `${pod}.${Service.metadata.name}.default.svc`, command, probes };
 }
 
-/** Runs `joinCommand` for the third pod, which has stopped and lost its volume. This function plays the kubelet. */
+/**
+ * Runs `joinCommand` for the third pod, which has stopped, and empties that pod's volume. kubectl.sh keeps the Secret,
+ * the ConfigMap and the pod's log as files in api/. This function restarts the pod, as the kubelet would.
+ */
 async function rejoin(operator: Machine, pod: DeployedNode, joinCommand: string): Promise<void> {
   // Without evidence that the volume is empty, the script changes nothing.
   await operator.run(`! ${joinCommand} && test ! -e api/secret`, /delete-volume/);
@@ -84,7 +88,6 @@ async function rejoin(operator: Machine, pod: DeployedNode, joinCommand: string)
   await (await operator.start(`${joinCommand} delete-volume 4`, /data-eraft-3 deleted/)).stop('KILL');
 }
 
-/** `takeSnippet(fragment)` returns the documentation's first unused code snippet that contains `fragment`. */
 export async function testKubernetes(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
   const { replicas, ordinals, serviceName } = StatefulSet.spec;
   const pods = Array.from({ length: replicas }, (_, i) => `${StatefulSet.metadata.name}-${ordinals.start + i}`);
@@ -93,7 +96,7 @@ export async function testKubernetes(sandbox: Sandbox, takeSnippet: TakeSnippet)
       (suffix) => `10.0.0.${21 + i} ${pod}.${serviceName}${suffix}`,
     ),
   );
-  // The administrator's machine is 10.0.0.29. The pods start at 10.0.0.21.
+  // The operator's machine is 10.0.0.29. The pods start at 10.0.0.21.
   const operator = await addDeployMachine(sandbox, 'kubernetes', 29, hostsEntries);
   await operator.run(`${takeSnippet('cert init eraft-{')} && ${takeSnippet('openssl')}`);
   const [, secretFiles = ''] = /--from-file=(.*)/.exec(readText('docs/how-to/deploy/kubernetes.md')) ?? [];

@@ -4,6 +4,7 @@
 // Read each test next to its page.
 import assert from 'node:assert/strict';
 import type { BenchResult } from '../../../../ts/cli/bench/report.js';
+import { EXIT } from '../../../../ts/cli/exit.js';
 import type { Sandbox } from '../sandbox.js';
 import { type DocTests, READY_CHECK, stopAll, type TakeSnippet, votersPattern } from './doc-test.js';
 import { CONFIG_FILE, OperatedCluster } from './operated-cluster.js';
@@ -77,17 +78,19 @@ async function testLoadTest(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise
     steps.map(({ plan, kinds, errors }) => [plan.rate, 'scan' in kinds, errors]),
     [500, 1_000, 2_000].map((rate) => [rate, true, {}]),
   );
-  // The page's limits suit an idle machine, so the gate may fail here. No machine meets the second limit.
-  const gate = shortened('--max-latency');
-  assert.ok([0, 4].includes((await workstation.tryRun(gate)).code));
-  assert.equal((await workstation.tryRun(`${gate} --max-latency p99=1us`)).code, 4);
+  // The page's limits suit an idle machine, so this command may exceed them. No machine achieves a p99 of 1 µs.
+  const withLimits = shortened('--max-latency');
+  const { code } = await workstation.tryRun(withLimits);
+  assert.ok(code === EXIT.ok || code === EXIT.conditionNotMet, `exit code ${code}`);
+  assert.equal((await workstation.tryRun(`${withLimits} --max-latency p99=1us`)).code, EXIT.conditionNotMet);
   for (const name of ['before-$i', 'after-$i'])
     await workstation.run(takeSnippet(name).replace('; done', ` ${short} --keys 200; done`));
   const compare = takeSnippet('bench compare');
-  await workstation.run(`${compare} || [ $? = 4 ]`, /put p99/);
-  const plant = '.seconds *= 1e9 | .startedAt |= "1" + .[1:]';
-  await workstation.run(`for i in 1 2 3; do jq '${plant}' before-$i.json > after-$i.json; done`);
-  await workstation.run(`${compare}; [ $? = 4 ]`, /throughput.*regression/);
+  await workstation.run(`${compare} || [ $? = ${EXIT.conditionNotMet} ]`, /put p99/);
+  // Fake a regression. The start time changes too, because `bench compare` rejects copies of a run.
+  const slowDown = '.seconds *= 1e9 | .startedAt |= "1" + .[1:]';
+  await workstation.run(`for i in 1 2 3; do jq '${slowDown}' before-$i.json > after-$i.json; done`);
+  await workstation.run(`${compare}; [ $? = ${EXIT.conditionNotMet} ]`, /throughput.*regression/);
   await workstation.run(`${takeSnippet('--data-size').replace('20GiB', '200KiB')} ${short}`, /no errors/);
   await workstation.run(takeSnippet('bench cleanup'), /deleted [1-9]/);
   await workstation.run(shortened('bench txn'), /after conflicts/);

@@ -11,5 +11,6 @@ export async function testSystemd(sandbox: Sandbox, takeSnippet: TakeSnippet): P
   await machine.run('mount -t tmpfs tmpfs /etc/systemd/system && cp deploy/systemd/eraft.service .');
   await machine.run(takeSnippet('install'));
   await machine.run(`systemd-analyze verify --recursive-errors=no ${INSTALLED_UNIT}`, /^$/);
+  // Fails if the unit's exposure level, which systemd rates from 0 (safest) to 100, is above the threshold.
   await machine.run(`systemd-analyze security --offline=yes --threshold=20 ${INSTALLED_UNIT}`);
 }

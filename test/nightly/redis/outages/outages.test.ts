@@ -37,7 +37,10 @@ const LIBRARIES = [
 
 interface Outage {
   readonly name: string;
-  /** What may happen to connections. Only one that breaks can lose the element of its pop. */
+  /**
+   * Whether connections stay open, are closed gracefully by the node, or may break. Only one that breaks can lose the
+   * element of its pop.
+   */
   readonly connections: 'stay' | 'drain' | 'break';
   begin(cluster: ProcessCluster, leader: number): unknown;
   /** Called once jobs complete again. */
@@ -118,6 +121,7 @@ class LibraryProcess {
 
   /** Waits until a job is done that was sent after this call. */
   async progress(): Promise<void> {
+    // Skips two jobs that may be older: one whose `added` line has not been read yet, and one that is in flight.
     const first = this.#added.length + 2;
     const hasProgressed = (): boolean => this.#added.slice(first).some((job) => this.#done.has(job));
     await eventually(() => assert.ok(hasProgressed(), `${this.library.name} completes no jobs${this.#log}`));
