@@ -8,7 +8,7 @@ const MICROS_PER_TICK = 10_000;
 /** The positions of utime and cutime among the fields that follow the command name; see proc(5). */
 const UTIME = 11;
 const CUTIME = 13;
-/** Idle processes use less than this fraction of a core each, and once more together. */
+/** A set of n processes counts as idle if it uses at most n + 1 times this fraction of a core. */
 const IDLE_CORES = 0.04;
 /** Longer than the time for which a follower of one shard defers its apply. */
 const IDLE_WINDOW_MS = 120;
@@ -112,7 +112,7 @@ export const diskWrittenBytesOf = (pid: number): number => procField(pid, 'io', 
 
 export const openFilesOf = (pid: number): number => inspect(pid, (dir) => readdirSync(`${dir}/fd`).length);
 
-/** Calls `read` now and then at every interval until `work` has settled. Returns the results of both. */
+/** Calls `read` immediately and after every interval, until `work` has settled. Returns the results of both. */
 export async function sampleDuring<T, S>(
   work: Promise<T>,
   intervalMs: number,

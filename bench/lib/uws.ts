@@ -14,7 +14,10 @@ export function shareUws(builds: readonly Build[], log: (text: string) => void):
   log(`all nodes load ${installed}, because a measured build has that package`);
 }
 
-/** Returns the library's version by its package name, which is `uwebsockets` for the third party's copy. */
+/**
+ * Returns the library's version, keyed by its package name. That name distinguishes the authors' release from
+ * `uwebsockets`, a third party's copy on npm (see scripts/lib/uws.mjs).
+ */
 export function uwsVersion(): Record<string, string> {
   const path = process.env.ERAFT_UWS_MODULE;
   if (!path) return {};

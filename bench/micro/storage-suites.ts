@@ -67,11 +67,13 @@ export const verificationSuite: Suite = {
  */
 function recordCases(driver: StorageDriver): BenchCase[] {
   const { log } = driver.storage;
-  const record = driver.buildRecord(putBatches(128));
+  const [term, time, firstRevision, count] = [1, 0, 1, 128];
+  const record = driver.buildRecord(putBatches(count));
   const headerFields = new Float64Array(RECORD_INFO_LENGTH);
   const end = record.length;
   const seal = (): number =>
-    log.sealRecord(record, 0, end, RECORD_KINDS.commands, GROUP, driver.lastIndex, 1, 0, 1, 128) - RECORD_HEADER_BYTES;
+    log.sealRecord(record, 0, end, RECORD_KINDS.commands, GROUP, driver.lastIndex, term, time, firstRevision, count) -
+    RECORD_HEADER_BYTES;
   return [
     { name: 'seal a record of 128 puts', unit: 'record', unitsPerCall: 1, call: seal },
     {

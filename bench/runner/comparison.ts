@@ -1,16 +1,17 @@
 // Compares two builds, and decides whether a figure has changed.
 //
 // A round gives one ratio per figure. Rounds have their own processes, so these ratios are independent, and Student's t
-// distribution gives a confidence interval for the mean of their logarithms.
+// distribution gives a confidence interval for the mean of their logarithms. Only the figures that a scenario names as
+// its *gates* decide the overall verdict.
 import { meanInterval } from '../../ts/cli/bench/statistics.js';
 import type { Row } from './rounds.js';
 import { busyThreads, keysOf, median } from './samples.js';
 import { CLIENT_CPU, CPU, type Figures, RATE, type Sample, TOTAL_CPU } from './scenario.js';
 import { formatNumber, formatRatio, type Table } from './tables.js';
 
-/** A smaller ratio does not count as a change, however certain it is. */
+/** A ratio closer to 1 than this does not count as a change, however certain it is. */
 const SMALLEST_CHANGE = 1.05;
-/** The result is inconclusive if an interval includes both 1 and this ratio. */
+/** A figure that is neither better nor worse is inconclusive if its interval reaches this ratio or the inverse. */
 const LARGEST_UNDETECTED_CHANGE = 1.2;
 
 export type Verdict = 'worse' | 'better' | 'no change' | 'inconclusive';

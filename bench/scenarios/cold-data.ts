@@ -56,12 +56,13 @@ const CONDITIONS: Record<string, StartNode> = {
     await loadIntoPageCache(cluster, context);
     const env = { LD_PRELOAD: library, SLOW_READS_COUNTERS: counters, SLOW_READS_MICROS: String(options.readMicros) };
     await cluster.startNode(1, { env });
-    const read = (index: number): number => Number(readFileSync(counters).readBigUInt64LE(8 * index));
+    const counterAt = (index: number): number => Number(readFileSync(counters).readBigUInt64LE(8 * index));
+    const [totalReads, totalMicros] = [() => counterAt(0), () => counterAt(1)];
     return () => {
-      const [reads, micros, startedMs] = [read(0), read(1), performance.now()];
+      const [reads, micros, startedMs] = [totalReads(), totalMicros(), performance.now()];
       return (operations) => ({
-        'Disk reads': (read(0) - reads) / operations,
-        'Reads in flight': (read(1) - micros) / 1_000 / (performance.now() - startedMs),
+        'Disk reads': (totalReads() - reads) / operations,
+        'Reads in flight': (totalMicros() - micros) / 1_000 / (performance.now() - startedMs),
       });
     };
   },

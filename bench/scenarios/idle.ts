@@ -1,4 +1,5 @@
-// V8 occasionally compacts an idle heap. In a short measurement, one such collection would multiply the result.
+// Measures idle nodes over a long time. V8 occasionally compacts an idle heap, and one such collection would dominate
+// the CPU time of a short measurement.
 import { setTimeout as delay } from 'node:timers/promises';
 import { MiB } from '../../ts/base/limits.js';
 import { privateBytesOf, trackCores } from '../lib/usage.js';

@@ -16,8 +16,12 @@ const TIME = 'Time, s';
 const YCSB = { callers: 256, connections: 8 };
 /** The load beside a node that catches up. It uses all keys, so most of its gets read from disk. */
 const STEADY = { operation: 'get or put', callers: 10_000, connections: 8, rate: 1_000 } as const;
-/** The connection is broken when this share of the data has arrived. */
+/** The peer connections of a replacement node are reset once, when it has received this share of the data. */
 const BREAK_AT_SHARE = 0.4;
+/** A node is current if it catches up with the leader's commit index within this time. */
+const CURRENT_WITHIN_MS = 2_000;
+/** A killed leader is back when it has applied more than this many entries beyond its commit index before the kill. */
+const ENTRIES_AFTER_KILL = 100;
 
 class Run {
   readonly details: Record<string, Figures> = {};
@@ -86,7 +90,7 @@ class Run {
 
   /** The log grows meanwhile, so the wait is repeated until it is short. */
   async #waitUntilCurrent(node: number): Promise<void> {
-    for (let waitedMs = Number.POSITIVE_INFINITY; waitedMs > 2_000; ) {
+    for (let waitedMs = Number.POSITIVE_INFINITY; waitedMs > CURRENT_WITHIN_MS; ) {
       const startedMs = performance.now();
       await this.#cluster.waitForCatchUp(node);
       waitedMs = performance.now() - startedMs;
@@ -128,7 +132,7 @@ class Run {
     const committed = (await cluster.metrics(leader))('eraft_commit_index');
     await cluster.process(leader).kill();
     await cluster.startNode(leader);
-    const isBack = async () => (await cluster.metrics(leader))('eraft_applied_index') > committed + 100;
+    const isBack = async () => (await cluster.metrics(leader))('eraft_applied_index') > committed + ENTRIES_AFTER_KILL;
     await cluster.process(leader).waitUntil(isBack, LONG_TIMEOUT_MS);
     return {};
   }

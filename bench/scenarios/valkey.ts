@@ -19,6 +19,8 @@ const CLIENTS = {
   '50 clients': { connections: 50, pipeline: 1 },
   '50 pipelines of 16': { connections: 50, pipeline: 16 },
 };
+/** Elements beyond those that a run of LPOP needs: enough for one more pipeline of 16 on each of 50 connections. */
+const SPARE_ELEMENTS = 50 * 16;
 
 type Case = (typeof CLIENTS)['1 client'] & { readonly command: string };
 
@@ -30,7 +32,8 @@ async function prepare(context: Context<'keys'>, { port, roles }: RedisServer): 
   await write('LPUSH range __data__', 100);
   const estimates = new RateEstimates();
   return async (load, ofCase) => {
-    const supply = (count: number) => load.command === COMMANDS.LPOP && write('LPUSH queue __data__', count + 800);
+    const supply = (count: number) =>
+      load.command === COMMANDS.LPOP && write('LPUSH queue __data__', count + SPARE_ELEMENTS);
     const run = (count: number) => runValkeyBenchmark(ofCase, port, { ...load, keys }, count);
     // The program reports an infinite rate for a run that takes less than a millisecond.
     const minimum = 400 + 4 * load.connections * load.pipeline;

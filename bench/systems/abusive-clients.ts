@@ -7,7 +7,7 @@ import { type Build, importClient } from '../lib/builds.js';
 
 /**
  * The store is split here. Scripts without keys run in the first shard, which they block by design, as they would block
- * a Redis server. The numbered keys and those below are in the second shard.
+ * a Redis server. The keys that the measured client reads, and all keys in this file, are in the second shard.
  */
 const SPLIT_KEY = '0';
 const LARGE_KEY = 'large';

@@ -20,6 +20,7 @@ function rewrite({ path }) {
   );
   const url = `require('node:url').pathToFileURL(__dirname + '/${compiled}').href`;
   let contents = readFileSync(path, 'utf8').replaceAll('import.meta.url', url);
+  // The globals of Jest's sandbox may be fakes, so timers.ts gets the `globalThis` of the main context.
   if (path.endsWith('/ts/base/timers.ts'))
     contents = `const globalThis = require('node:vm').runInThisContext('globalThis');\n${contents}`;
   return { contents, loader: 'ts' };

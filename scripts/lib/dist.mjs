@@ -36,9 +36,10 @@ const SHARED_MODULES = [
 ];
 
 /**
- * Each chunk has these modules and all that they import statically, except what an earlier row has taken. Those
- * of one row are loaded independently, so what they share goes into further chunks, such as `cli-node`. Rolldown's own
- * division, which applies to the remaining modules, would give each command more than 60 files.
+ * Each row of this list maps the names of chunks to their root modules. A chunk has its roots and all that they import
+ * statically, except what an earlier row has taken. The chunks of one row are loaded independently, so the modules that
+ * they share go into further chunks, such as `cli-node`. Rolldown's own division, which applies to the remaining
+ * modules, would give each command more than 60 files.
  */
 const CHUNK_ROOTS = [
   { startup: ['cli/main'], client: ['client', ...SHARED_MODULES] },
@@ -56,6 +57,7 @@ const SEPARATE_FILES = [
   // The bundles of other packages, which end with their licences.
   /^(cli\/libraries\/.*|backup\/target\/s3-sdk|client\/(tuple-layer|cbor-library))\.js$/,
   /^console\/(console|bench-report|index|icon)\.\w+$/,
+  // It finds other files relative to its own path.
   /^base\/package-files\.js$/,
   // The tests of upgrades replace it.
   /^base\/version\.js$/,
