@@ -50,8 +50,8 @@ export class HostResolver {
 
   /**
    * Like `resolve`, but each call starts with the next address. In a fixed order, Node.js would always use the
-   * first address that accepts a connection, even if its server is frozen. It also allows only the last address more
-   * than 250 ms to connect.
+   * first address that accepts a connection, even if its server is frozen. Node.js also gives up on every address but
+   * the last after 250 ms, so a distant server may be reachable only while its address is the last.
    */
   async resolveForAttempt(host: string): Promise<LookupAddress[]> {
     const addresses = await this.resolve(host);
@@ -79,8 +79,8 @@ export class HostResolver {
 }
 
 /**
- * All nodes and clients of a thread share it, so that a new client does not start over. It can use the real clock,
- * because the simulator resolves no names.
+ * All nodes and clients of a thread share this resolver, so that a new client knows the last good addresses. It can use
+ * the real clock, because the simulator resolves no names.
  */
 const resolver = new HostResolver(
   systemClock({ keepAlive: false }),

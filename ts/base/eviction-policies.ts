@@ -3,7 +3,7 @@ import type { Clock } from './clock.js';
 import type { Evictable, EvictingPool, EvictionPolicy, Holding } from './evicting-pool.js';
 import type { Holder } from './pool.js';
 
-/** Evicts the oldest holdings at once. For clients that nothing else keeps from requesting more. */
+/** Evicts the oldest holdings at once. Use it where no other limit stops clients from taking more. */
 export class EvictOldest<Client extends Evictable> implements EvictionPolicy<Client> {
   onFull(pool: EvictingPool<Client>, grown: Holding<Client>): void {
     for (const holding of pool.holdings) {
@@ -17,7 +17,7 @@ export class EvictOldest<Client extends Evictable> implements EvictionPolicy<Cli
 export interface ReadingClient extends Evictable {
   /** Returns a running total of the bytes that the client has read. */
   readonly progress: () => number;
-  /** Replaces the bytes of the policy's minimum rate, given what the whole connection holds. */
+  /** Returns the bytes to read per period, given what the whole connection holds. Default: `MinimumRate.bytes`. */
   readonly progressMin?: (heldByConnection: number) => number;
   /** Identifies the connection, if it can have several holdings. */
   readonly connection?: object | undefined;

@@ -38,7 +38,7 @@ export class NumberMap<V extends NonNullable<unknown>> {
     return this.get(key) !== undefined;
   }
 
-  /** Sets the value of `key`, replacing any existing value. */
+  /** Sets the value of `key`. Unlike `Map.set`, replacing a value moves the key to the end of the insertion order. */
   add(key: number, value: V): void {
     if (2 * this.#size >= this.#values.length) this.#resize(2 * this.#values.length);
     const slot = this.#slotOf(key);

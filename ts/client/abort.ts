@@ -6,7 +6,7 @@ import type { Clock } from '../base/clock.js';
  * An AbortController that is its own signal, for one read or write of a single key at a time. Creating a real
  * AbortSignal and listening to it costs more than the read or write itself.
  *
- * `signal` is not an EventTarget. Only call.ts recognizes it, so it must not be passed to the functions below.
+ * `signal` is not an EventTarget. Only `PendingCalls` can listen to it, so do not pass it to the functions below.
  */
 export class CallAbortController {
   aborted = false;

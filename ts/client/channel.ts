@@ -15,8 +15,8 @@ import {
 import type { ClientTransport, TransportEvents } from './client-transport.js';
 
 /**
- * Handles the response to one request. Exactly one of the three methods is called, unless the transport stays up and
- * the node never responds.
+ * Handles the response to one request. One of the three methods ends the request, unless the node never responds on a
+ * connection that stays up, or `Channel.cancelWatch` or `Channel.close` discards the handler.
  */
 export interface ResponseHandler {
   /** The frame kind of the expected response. */

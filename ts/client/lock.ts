@@ -81,7 +81,7 @@ export class LockClient {
     this.#deps = { ...core, clock: core.keepAliveClock, changeLog, acquisitions: new Set() };
   }
 
-  /** Called after log time has skipped ahead of this client's clock, so that any lock may have expired. */
+  /** Called after a test has advanced an in-memory store's log time with `advanceClock`, which may expire any lock. */
   async onLogTimeSkipped(): Promise<void> {
     await Promise.all([...this.#deps.acquisitions].map((acquisition) => acquisition.renewNow()));
   }

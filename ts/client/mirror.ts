@@ -421,8 +421,8 @@ export class WatchedMirror<K, V> implements Mirror<K, V> {
     const { clock, poller, scanner } = this.#deps;
     const applied = () =>
       this.#state.type === 'following' ? decodeCursor(this.#state.lastBatch.cursor, this.#range) : [];
-    // The first page of a snapshot waits for every transaction lock in its range. Each shard gets its own snapshot,
-    // because a cross-shard snapshot would pause writes.
+    // The first page of a read snapshot waits for every transaction lock in its range. Each shard gets its own read
+    // snapshot, because a cross-shard snapshot would pause writes.
     for (const shard of applied()) {
       const timeoutMs = Math.max(1, Math.ceil(deadline - clock.now()));
       const firstKey = { ...boundsOf(shard), snapshot: true, limit: 1, keysOnly: true, timeoutMs, signal };

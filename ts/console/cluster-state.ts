@@ -21,8 +21,8 @@ export interface ClusterSnapshot {
   readonly fetchedAt: Date;
   readonly status: ClusterStatus;
   readonly diagnosis: Diagnosis;
-  /** Undefined until the event log has been read. `fetchedAt` is a reading of `performance.now()`. */
-  readonly crashes: { readonly events: readonly ClusterEvent[]; readonly fetchedAt: number } | undefined;
+  /** Undefined until the event log has been read. `requestedAtMs` is a reading of `performance.now()`. */
+  readonly crashes: { readonly events: readonly ClusterEvent[]; readonly requestedAtMs: number } | undefined;
   readonly usage: Usage;
   readonly points: readonly TrendPoint[];
 }
@@ -55,10 +55,10 @@ export function useClusterState(withShardUsage: boolean): ClusterState {
 
 /** Keeps the previous result if it is fresh, or if the request fails. */
 async function fetchCrashes(previous: ClusterSnapshot['crashes']): Promise<ClusterSnapshot['crashes']> {
-  const fetchedAt = performance.now();
-  if (previous && fetchedAt - previous.fetchedAt < EVENTS_INTERVAL_MS) return previous;
+  const requestedAtMs = performance.now();
+  if (previous && requestedAtMs - previous.requestedAtMs < EVENTS_INTERVAL_MS) return previous;
   return requestJson<ClusterEvent[]>('events?type=crash', { signal: AbortSignal.timeout(EVENTS_INTERVAL_MS) }).then(
-    (events) => ({ events, fetchedAt }),
+    (events) => ({ events, requestedAtMs }),
     () => previous,
   );
 }

@@ -35,9 +35,9 @@ interface KeyExpiryDeps extends NodeDeps<'tags' | 'stateMachine' | 'clock' | 'co
 }
 
 /**
- * Expires keys with a TTL, on a group's leader. Keys expire by log time, so the leader must append entries to advance
- * it even when there are no writes. The state machine adds downtime to this clock, and reports the next expiry with
- * that amount subtracted.
+ * Expires keys with a TTL, on a group's leader. Keys expire by TTL time, which only log entries advance, so the leader
+ * must append entries even when there are no writes. This class works in log time: the state machine reports the next
+ * expiry with the downtime subtracted.
  *
  * An expiry pass starts when a key is due. It first writes log time, which makes all due keys invisible at once. It
  * then finds those keys on a read thread and deletes them, one batch at a time, paced by `ExpiryPacer`. After a full
@@ -97,7 +97,7 @@ export class KeyExpiry {
     return nextExpiryAt <= now ? now : undefined;
   }
 
-  /** Writes to the log if any key has a TTL, so that the leader credits the time that the wall clocks gained. */
+  /** Writes to the log if any key has a TTL, so that the time that the wall clocks gained counts as downtime. */
   onWallClockJump(): void {
     if (this.#nextExpiryAt !== NEVER && this.#replica.isEstablishedLeader)
       this.#deps.client.notify(logTimeFrame(this.#replica.groupId));
@@ -111,8 +111,8 @@ export class KeyExpiry {
   }
 
   /**
-   * True while the only voter of a group with TTLs is electing itself after a start. Until it has credited the
-   * downtime, its state includes keys that have expired, so even stale reads wait.
+   * True while the only voter of a group with TTLs is electing itself after a start. Until it has added the
+   * downtime to TTL time, its state includes keys that have expired, so even stale reads wait.
    */
   get isDowntimePending(): boolean {
     const { role, groupId } = this.#replica;

@@ -101,7 +101,10 @@ export class GrowthLimiter {
     return { body: restricted, hasRefusal: (marks & COMMAND_FLAG.refused) !== 0 };
   }
 
-  /** A participant cannot refuse the writes of a committed transaction, so the coordinator checks its room first. */
+  /**
+   * Returns whether the shard of `key` has room. A participant cannot refuse the writes of a committed transaction, so
+   * the coordinator checks the participant's room beforehand.
+   */
   #hasRoomAt(key: Uint8Array): boolean {
     const { nodeReports, shardMap } = this.#cluster;
     return this.#doNodesHaveSpace(

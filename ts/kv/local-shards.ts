@@ -270,7 +270,7 @@ function tryPlainRead(
 ): boolean {
   const summary = replica.isEstablishedLeader ? summaryIfPlain(frame) : undefined;
   if (summary === undefined) return false;
-  // Under a lease, most reads need no round.
+  // Under a read lease, most reads need no ReadIndex round. They are left to `LocalShards.read`, which uses the lease.
   replica.lease.request();
   if (replica.lease.isHeld) return false;
   return reads.tryAddPlainRead({

@@ -226,8 +226,8 @@ export async function resolveTls(
 }
 
 /**
- * Returns the memory budget, and checks the limits of this process. A node with an injected environment is simulated,
- * and must not depend on the machine.
+ * Returns the memory budget, and checks the limits of this process. A node with an injected environment is not checked,
+ * and has a fixed default: it may be simulated, and must then not depend on the machine.
  */
 function resolveMemoryBytes({ memoryBytes, environment, logger }: CoreNodeOptions): number {
   if (environment !== undefined) return memoryBytes ?? SIMULATED_MEMORY_BYTES;

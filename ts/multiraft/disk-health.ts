@@ -40,7 +40,7 @@ export function isUnhealthy(health: Health): health is 'full' | 'stalled' {
  * this node would otherwise use up the space that the node's other shards need for their deletions.
  *
  * SAFETY: falling behind does not cost a shard its quorum.
- * Claim:   the reachable voters that take entries are a quorum, if all reachable voters are.
+ * Claim:   if the reachable voters are a quorum, then so are those of them that take entries.
  * Why:     a replica stops only while the voters with room are a quorum. Without such a quorum, it stays behind only
  *          while every voter is reachable and a quorum of them has committed entries that it lacks.
  * Tested:  test/sim/scenarios/disk-space.test.ts, and the simulator's fault no-room

@@ -14,7 +14,7 @@ export function initialRaftState(recovery: GroupRecovery, confs: InitialState['c
     termRuns: toTermRunPairs(recovery.termRuns),
     sizes: recovery.sizes,
     confs,
-    // The applied index is zero if the state was lost with a damaged store.
+    // After a store was discarded, the recovered applied index is zero, but the core's must not precede the log.
     appliedIndex: Math.max(recovery.appliedIndex, recovery.compactedIndex),
   };
 }

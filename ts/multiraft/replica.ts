@@ -286,7 +286,7 @@ export class Replica implements ReplicaHandle, AppendSource {
       confirmLeadership: (onConfirmed) => this.confirmLeadership((isConfirmed) => isConfirmed && onConfirmed()),
       scheduleReplica: () => scheduler.scheduleQuietly(this),
       wakeReplica: () => this.schedule(),
-      // The entries from before the lease block all keys until they are applied.
+      // No key can be read under the new lease until the entries that precede it are applied.
       onAcquired: () => this.#applier.requestApply(),
     });
   }
@@ -1194,7 +1194,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   }
 }
 
-/** Returns whether the message only replicates commands, unless it changes the term or the leader. */
+/** Returns whether a data turn can handle the message. The caller must also check for a new term, role or leader. */
 function isDataMessage(message: Message): boolean {
   if (message.type === 'append') return message.entries.every(({ conf }) => conf === undefined);
   return message.type === 'appendReply' || message.type === 'heartbeat' || message.type === 'heartbeatReply';

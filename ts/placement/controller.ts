@@ -43,7 +43,7 @@ const RESEND_INTERVAL_MS = 1_000;
  *          the actual state, and the controller repeatedly sends commands for the difference. A command to move a shard
  *          names the Raft configuration that it was planned for, so a delayed one from an earlier controller is
  *          rejected. Group ids are never allocated twice.
- * Tested:  test/sim/kv/placement.test.ts
+ * Tested:  test/sim/kv/placement.test.ts, test/sim/scenarios/shards/long-operations.test.ts
  */
 export class PlacementController {
   /** The decommissioning nodes that kept their replicas in the last plan, each with the reason. */

@@ -314,7 +314,7 @@ export class PlacementRequests {
       throw new EraftError('ERAFT_BAD_REQUEST', `cannot split the shard: ${capacityError}`);
     pending.childGroupId = await this.#childGroupId(shard, pending.childGroupId);
     sendCommand({ type: 'split', group: shard.group, id: pending.childGroupId, key, ...splitOrigin(shard.group) });
-    // Most splits take milliseconds, and a caller that waits repeats its request to the next controller.
+    // Most splits need not be stored: they take milliseconds, and a waiting caller retries with the next controller.
     const mayOutlastCaller = shard.leader === undefined || !pending.isCallerWaiting();
     if (autoSplit === undefined && mayOutlastCaller) await this.#storeSplit(pending.childGroupId, key);
     return false;

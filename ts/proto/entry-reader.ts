@@ -116,12 +116,12 @@ export class EntryReader {
     return isAnyOmitted ? bytes : undefined;
   }
 
-  /** False if the key is absent, or if `isValueOmitted` is set because it was not read. */
+  /** False if the key is absent, or was skipped because the request had read too much (see `isValueOmitted`). */
   get present(): boolean {
     return (this.#keyLengthAndFlags & PRESENT) !== 0;
   }
 
-  /** True if the value was omitted because the response would have been too large. */
+  /** True if the value was omitted because the response would have been too large, or if the key was skipped. */
   get isValueOmitted(): boolean {
     return (this.#keyLengthAndFlags & VALUE_OMITTED) !== 0;
   }

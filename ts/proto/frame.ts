@@ -2,8 +2,8 @@
 //
 // ts/proto contains the codecs for everything that processes exchange. Encoders return whole frames. Decoders return
 // plain values or cursors over a validated body, and throw only ERAFT_BAD_REQUEST for invalid input. The module has no
-// sockets, retries or request handling. It may import ts/base, the types and constants of ts/raft, and ./generated,
-// which `npm run proto` writes.
+// sockets, retries or request handling. It may import ts/base, the types and constants of ts/raft and ts/tls, and
+// ./generated, which `npm run proto` writes.
 //
 // Read this file first, then connection-frames.ts, command-batch.ts and result-batch.ts. docs/internals/protocol.md
 // specifies the protocol.

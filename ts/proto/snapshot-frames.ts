@@ -37,7 +37,7 @@ export type SnapshotResponse =
   | { readonly kind: 'progress'; readonly transferId: number; readonly nextChunk: number }
   /** The follower has stored and verified the whole snapshot. */
   | { readonly kind: 'complete'; readonly transferId: number }
-  /** Ends the transfer. */
+  /** Ends the transfer, except that after `ERAFT_NOT_LEADER` the sender offers the same snapshot again. */
   | { readonly kind: 'rejected'; readonly transferId: number; readonly code: ErrorCode; readonly reason: string }
   /** The follower lacks the snapshot that Raft's snapshot message names. */
   | { readonly kind: 'missing' };

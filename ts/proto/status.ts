@@ -164,7 +164,7 @@ export interface ShardStatus {
   readonly end: JsonBytes | null;
   /** The ids of the nodes that have a voting replica. */
   readonly nodes: readonly number[];
-  /** The ids of the nodes that are still receiving the shard and do not vote yet. */
+  /** The ids of the nodes that are still receiving the shard's data or, in the last step of a move, leaving it. */
   readonly learners: readonly number[];
   /** The leader's node id, or null if no leader is known. */
   readonly leader: number | null;

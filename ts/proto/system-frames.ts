@@ -1,6 +1,6 @@
 // Encodes requests for system keys. The meta group starts out with the client keys, and has system keys only after the
-// first split has moved those away. The user accounts, the event log and the backup record can exist before that
-// split.
+// first split has moved those away. The user accounts, the idempotency totals, the event log and the backup record
+// are rows outside the group's key range, so they can exist before that split.
 import { Builder } from 'flatbuffers';
 import { COMMAND, type Command, createCommand, operandOf } from './command-batch.js';
 import { encodeFrame, FRAME, META_GROUP } from './frame.js';

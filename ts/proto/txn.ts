@@ -1,5 +1,5 @@
-// Helpers for the two-phase commit of cross-shard transactions. A prepare step returns the values of a participant's
-// keys, the *read set*. The participant later applies the coordinator's changes, the *write set*.
+// Helpers for the two-phase commit of cross-shard transactions. A prepare step returns a participant's read set, and
+// the participant later applies its write set.
 //
 // Both sets travel as payloads that Rust encodes (native/core/src/store/txn/payload.rs), and only their header is
 // decoded here. Keys and lock ids are latin1 strings, which compare in the same order as their bytes.

@@ -48,7 +48,8 @@ export class CandidateState {
   //          leader ignore it, so one broken connection does not depose the leader. If a quorum has lost contact, the
   //          result is an ordinary election. The old leader may still be running, but without a quorum in its term it
   //          can neither commit entries nor confirm reads.
-  // Assumes: a new leader commits nothing while an earlier read lease may be in use (lease rule 5).
+  // Assumes: a new leader commits nothing while an earlier read lease may be in use (rule 5 in
+  //          docs/internals/read-leases.md).
   // Tested:  transcripts/leader-dies*.txt, connection-reset.txt; test/unit/kv/leader-crash.test.ts.
   /**
    * Fast-forwards the election timer after the connection to the leader broke. A healthy replica may campaign

@@ -329,8 +329,7 @@ const INDEX_MAX = 2 ** 50;
 //          multi-Raft layer steps only messages that pass. The assertions then catch only local bugs.
 // Assumes: the entries of an append are consecutive, and their terms neither decrease nor exceed the sender's term
 //          (ts/multiraft/log/inbound-appends.ts).
-// Tested:  test/unit/raft/validate.test.ts, with arbitrary messages in arbitrary states; random.test.ts, where no valid
-//          message may be rejected.
+// Tested:  test/unit/raft/validate.test.ts, with arbitrary messages in arbitrary states.
 //
 // This is not Byzantine fault tolerance. A false message that is consistent with the local state is accepted, so an
 // attacker who can authenticate as a member can still break Raft's guarantees.

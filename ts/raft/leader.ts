@@ -291,7 +291,8 @@ export class LeaderState {
       follower.onAppendAccepted();
     } else {
       // For a hint in the compacted part of the log, the search returns the end of that part. The lower hint is kept,
-      // so that `next` shows which entries the follower needs. A damaged leader looks for a voter that still has them.
+      // so that `next` shows which entries the follower needs. A leader whose store is damaged, and which thus cannot
+      // send a snapshot, uses `next` to find a voter that still has them (ts/multiraft/damage/replica-damage.ts).
       const matchHint = Math.min(m.hintIndex, this.#log.findConflictByTerm(m.hintIndex, m.hintTerm));
       follower.onAppendRejected(m.prevIndex, matchHint);
     }
@@ -309,7 +310,7 @@ export class LeaderState {
     return this.#followers.get(id)?.match ?? 0;
   }
 
-  /** Returns whether the next entry that a follower needs has been compacted. */
+  /** Returns whether a follower waits for a snapshot: its next entry is compacted, or `forceSnapshot` was called. */
   needsSnapshot(id: ReplicaId): boolean {
     return this.#followers.get(id)?.state === 'snapshot';
   }

@@ -10,7 +10,7 @@ export interface HardState {
   readonly commit: number;
 }
 
-/** The members of a group, as stored in a configuration entry. Replica ids are never reused. */
+/** The members of a group, as stored in a configuration entry. An id is never reused once its entry is committed. */
 export interface ConfState {
   readonly voters: readonly ReplicaId[];
   /** The previous voters in a joint configuration. Otherwise empty. */

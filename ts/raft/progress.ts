@@ -9,7 +9,8 @@ import type { SnapshotPosition } from './ready.js';
  *
  * - probe: the leader is searching for the last matching entry, with one append in flight at a time.
  * - replicate: the logs match up to `match`, and appends are pipelined.
- * - snapshot: the next entry that the follower needs is compacted. It gets only heartbeats until a snapshot arrives.
+ * - snapshot: the next entry that the follower needs is compacted, or a snapshot was forced. The follower gets only
+ *   heartbeats until a snapshot arrives.
  */
 export type ProgressState = 'probe' | 'replicate' | 'snapshot';
 

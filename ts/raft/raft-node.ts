@@ -562,7 +562,7 @@ export class RaftNode {
     this.#leaderState?.onLogChanged();
   }
 
-  /** Returns whether the next entry that a follower needs has been compacted. */
+  /** Returns whether a follower waits for a snapshot: its next entry is compacted, or `forceSnapshot` was called. */
   needsSnapshot(id: ReplicaId): boolean {
     return this.#leaderState?.needsSnapshot(id) ?? false;
   }

@@ -43,8 +43,8 @@ function defaultLimits(shares: MemoryShares, connectionsMax = DEFAULT_CONNECTION
     /** The limit on WebSocket connections. Further upgrade requests get HTTP 503. */
     connectionsMax,
     /**
-     * The limit on TCP connections, including idle ones. A further connection replaces the oldest one that has not
-     * authenticated, or is closed if there is none.
+     * The limit on the TCP connections of the WebSocket and HTTP port, including idle ones. A further connection
+     * replaces the oldest one that has not authenticated, or is closed if there is none.
      */
     socketsMax: 2 * connectionsMax,
     redisConnectionsMax,

@@ -294,7 +294,11 @@ function writeMemory(out: Exposition, budgetBytes: number, pools: readonly PoolU
 function writeRedis(out: Exposition, redis: RedisCounts): void {
   out.gauge('eraft_redis_connections', 'Open Redis connections', redis.connections);
   out.counter('eraft_redis_connections_opened_total', 'Redis connections opened', redis.opened);
-  out.counter('eraft_redis_connections_dropped_total', 'Redis connections closed for a limit or an outage', redis.dropped);
+  out.counter(
+    'eraft_redis_connections_dropped_total',
+    'Redis connections closed for a limit or an outage',
+    redis.dropped,
+  );
   out.counter('eraft_redis_commands_total', 'Redis commands received', redis.commands);
   out.counter('eraft_redis_errors_total', 'Redis commands answered with an error', redis.errors);
   out.gauge('eraft_redis_subscriptions', 'Subscriptions to channels and patterns', redis.subscriptions);

@@ -66,7 +66,7 @@ export interface ListenerService extends NodeFrameHandler, NodeView {
   resumeReads(): void;
   /** Without it, every Redis read is sent as a request. */
   readonly cachedReads?: BatchReader;
-  /** `compact` creates a snapshot at the applied index, and compacts the log up to it. */
+  /** `compact` starts to compact the logs of this node's replicas, and returns the meta group's applied index. */
   readonly snapshots: { compact(): number | Promise<number> };
   /**
    * Streams a backup that contains every write acknowledged before the call. The caller must exhaust the generator or

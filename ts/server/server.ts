@@ -4,9 +4,10 @@
 // The server counts and limits WebSocket frames and passes them to the node's KvService without decoding their bodies.
 // HTTP handlers use the KeyValue API. The server contains no Raft or storage logic.
 //
-// This directory may import ts/threads, ts/kv, ts/doctor, ts/client and lower layers. Only the HTTP backends import
-// uWebSockets.js, node:http and ws. After this file, read listeners.ts, websocket/connection.ts (one WebSocket client),
-// http/api.ts and backends/backend.ts. threads/protocol.ts explains how listeners run on other threads.
+// This directory may import ts/redis/listener, ts/threads, ts/kv, ts/doctor, ts/client and lower layers. Only its HTTP
+// backends import uWebSockets.js, node:http and ws. After this file, read listeners.ts, websocket/connection.ts (one
+// WebSocket client), http/api.ts and backends/backend.ts. threads/protocol.ts explains how listeners run on other
+// threads.
 
 import { type Clock, type Random, systemClock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
@@ -204,7 +205,7 @@ export class Server implements AsyncDisposable {
 
   /**
    * Stops listening, waits at most `limits.drainMs` until the requests in flight are answered and their clients have
-   * received the responses, and closes all connections. Idempotent.
+   * received the responses, and closes all connections. Only running Redis commands can delay it longer. Idempotent.
    */
   close(): Promise<void> {
     this.#closed ??= this.#close();

@@ -56,12 +56,12 @@ export interface SimulationOptions<M extends StateMachine = StateMachine> {
    * Checks the state after every call of `apply`, and after every restore from a snapshot. It must be
    * synchronous, and must throw or return false if the state is invalid.
    */
-  invariant?(machine: M): unknown;
+  invariant?(stateMachine: M): unknown;
   /**
    * Returns the data that must be equal on all nodes, which is compared at the same times. Return plain data,
    * because `#private` fields are not compared. Default: only the snapshot bytes are compared, at the end of the run.
    */
-  state?(machine: M): unknown;
+  state?(stateMachine: M): unknown;
   /** An integer from 0 to 2^32 - 1. The same seed produces the same run. Default: a random seed. */
   readonly seed?: number | undefined;
   /** The number of nodes, from 1 to 7. Default: 3. */

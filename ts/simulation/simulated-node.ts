@@ -32,7 +32,7 @@ interface Process {
   readonly clock: ProcessClock;
   readonly node: KvNode;
   readonly runtime: StateMachineRuntime;
-  /** The application's state machine, with the history that the oracle keeps for it. */
+  /** The application's state machine, with what the oracle knows about it. */
   readonly tracked: TrackedInstance;
 }
 

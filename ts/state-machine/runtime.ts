@@ -66,7 +66,7 @@ export class StateMachineRuntime {
   readonly #waiters: ApplyWaiters;
   readonly #proposer: JournalProposer;
   readonly #snapshotter: Snapshotter;
-  /** The batches and queries that have not settled yet. */
+  /** The batches, queries and snapshots that have not settled yet. */
   readonly #calls = new UnsettledPromises();
   /** Settles `rebuilt`. */
   #rebuilding: { resolve(): void; reject(error: unknown): void } | undefined;
@@ -164,8 +164,8 @@ export class StateMachineRuntime {
   }
 
   /**
-   * Waits up to `timeoutMs` for pending calls, rejects those that remain, and waits as long again for a running apply.
-   * Does not close the node.
+   * Waits up to `timeoutMs` for pending calls, rejects those that remain, and waits as long again for the state
+   * machine's `restore` or `snapshot` to end. Does not close the node.
    */
   async close(timeoutMs: number): Promise<void> {
     this.#createRejection ??= (outcome) =>

@@ -22,7 +22,8 @@ export const RECORD_INFO = {
 } as const;
 
 /**
- * The WAL that all Raft groups of a node share. Everything that is submitted in one event-loop turn shares one fsync.
+ * The WAL that all Raft groups of a node share. The submissions of one event-loop turn normally share one fsync; see
+ * `StorageTuning.frameBytesMax` for the limit.
  *
  * Buffers are only borrowed for the duration of a call. No method blocks on disk I/O.
  */

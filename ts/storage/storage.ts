@@ -186,8 +186,8 @@ export interface Storage {
    */
   step(): boolean;
   /**
-   * In stepped mode, sets the simulated time in milliseconds. It decides when an abandoned scan's RocksDB snapshot
-   * expires.
+   * In stepped mode, sets the simulated time in milliseconds. It decides, among other things, when read leases and the
+   * RocksDB snapshots of abandoned scans expire.
    */
   setNow(ms: number): void;
   /**

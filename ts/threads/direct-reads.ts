@@ -26,8 +26,8 @@ export function createReadSlots(): Int32Array {
 }
 
 /**
- * Runs on the node's thread. Passes the routes to `send`, for `DirectReads.setRoutes`, and adds the other thread's reads
- * to the node's metrics. Returns a function that ends both.
+ * Runs on the node's thread. Passes the routes to `send`, for `DirectReads.setRoutes`, and adds the other thread's
+ * reads to the node's metrics. Returns a function that ends both.
  */
 export function publishRoutes(
   publisher: Pick<ReadRoutePublisher, 'subscribe'>,
@@ -123,7 +123,7 @@ export class DirectReads {
     }
   }
 
-  /** See `CachedReads.tryReadEntries`. Without a lease, it misses if a key has a TTL, because the log time is unknown. */
+  /** See `CachedReads.tryReadEntries`. Without a lease the log time is unknown, so a key with a TTL is a miss. */
   tryReadEntries(keys: readonly Bytes[], isLinearizable: boolean, omitsValues: boolean): CachedEntries {
     return this.#attached?.entries.read(keys, isLinearizable, omitsValues) ?? null;
   }

@@ -39,7 +39,7 @@ export function noCounts(): RestoreCounts {
   return { created: 0, overwritten: 0, deleted: 0, unchanged: 0, kept: 0, locked: 0, conflicts: 0 };
 }
 
-interface Row {
+interface ScannedEntry {
   readonly key: Uint8Array;
   readonly value: Uint8Array;
   readonly revision: number;
@@ -48,11 +48,11 @@ interface Row {
   readonly deadlineMs: number | undefined;
 }
 
-/** A key with its rows in the backup and in the cluster. At least one of them exists. */
+/** A key with its entries in the backup and in the cluster. At least one of them exists. */
 interface Pair {
   readonly key: Uint8Array;
-  readonly saved: Row | undefined;
-  readonly live: Row | undefined;
+  readonly saved: ScannedEntry | undefined;
+  readonly live: ScannedEntry | undefined;
 }
 
 /** The limits on the pairs that are processed together. */
@@ -89,7 +89,7 @@ export class RangeRestore {
     await this.#restoreBatch(batch);
   }
 
-  async *#scan(store: KeyValue): AsyncGenerator<Row, undefined> {
+  async *#scan(store: KeyValue): AsyncGenerator<ScannedEntry, undefined> {
     const { range, nowMs } = this.#options;
     for await (const page of store.scan({ ...boundsOf(range), skipLocks: true }).pages()) {
       const readAtMs = nowMs();
@@ -108,9 +108,9 @@ export class RangeRestore {
     const refusedKeys: Uint8Array[] = [];
     const writes = pairs.map(async (pair) => {
       try {
-        let outcome = plannedOutcome(pair, this.#options.replace);
-        if (outcome === 'unchanged' && !(await this.#hasSameElements(pair))) outcome = 'overwritten';
-        if (outcome === 'unchanged' || outcome === 'kept' || (await this.#write(pair))) this.#options.counts[outcome]++;
+        let effect = plannedEffect(pair, this.#options.replace);
+        if (effect === 'unchanged' && !(await this.#hasSameElements(pair))) effect = 'overwritten';
+        if (effect === 'unchanged' || effect === 'kept' || (await this.#write(pair))) this.#options.counts[effect]++;
         else refusedKeys.push(pair.key);
       } catch (error) {
         if (!EraftError.is(error) || error.code !== 'ERAFT_CONFLICT') throw error;
@@ -154,7 +154,7 @@ export class RangeRestore {
 }
 
 /** Decides what to do with a key. A scan returns no elements, so an `unchanged` collection must still be compared. */
-function plannedOutcome({ saved, live }: Pair, replace: boolean): keyof RestoreCounts {
+function plannedEffect({ saved, live }: Pair, replace: boolean): keyof RestoreCounts {
   if (saved === undefined) return replace ? 'deleted' : 'kept';
   if (live === undefined) return 'created';
   if (saved.collection !== live.collection) return 'overwritten';
@@ -167,18 +167,18 @@ function plannedOutcome({ saved, live }: Pair, replace: boolean): keyof RestoreC
 
 /** A full outer merge join of two sequences in key order. */
 async function* joinByKey(
-  savedRows: AsyncIterator<Row, undefined>,
-  liveRows: AsyncIterator<Row, undefined>,
+  savedEntries: AsyncIterator<ScannedEntry, undefined>,
+  liveEntries: AsyncIterator<ScannedEntry, undefined>,
 ): AsyncGenerator<Pair> {
-  let saved = (await savedRows.next()).value;
-  let live = (await liveRows.next()).value;
+  let saved = (await savedEntries.next()).value;
+  let live = (await liveEntries.next()).value;
   for (;;) {
     const order = saved === undefined || live === undefined ? 0 : compareBytes(saved.key, live.key);
-    const rows = { saved: order <= 0 ? saved : undefined, live: order >= 0 ? live : undefined };
-    const key = (rows.saved ?? rows.live)?.key;
+    const pair = { saved: order <= 0 ? saved : undefined, live: order >= 0 ? live : undefined };
+    const key = (pair.saved ?? pair.live)?.key;
     if (key === undefined) return;
-    yield { key, ...rows };
-    if (rows.saved !== undefined) saved = (await savedRows.next()).value;
-    if (rows.live !== undefined) live = (await liveRows.next()).value;
+    yield { key, ...pair };
+    if (pair.saved !== undefined) saved = (await savedEntries.next()).value;
+    if (pair.live !== undefined) live = (await liveEntries.next()).value;
   }
 }

@@ -60,7 +60,7 @@ function selectedRange(flags: RunningClusterFlags): KeyRange {
   return flags.tupleKey === true ? { first, end: tuplePrefixEnd(first) } : prefixRange(first);
 }
 
-/** @throws UsageError unless the flags say what happens to existing keys. */
+/** @throws UsageError unless the flags say what happens to existing keys, and give a time for a backup location. */
 function requireModeAndTime(source: string, { merge, replace, at }: RunningClusterFlags): void {
   if (merge === replace)
     throw new UsageError(
@@ -162,13 +162,13 @@ class RunningClusterRestore {
   async #begin(subrange: Subrange, point: SourcePoint): Promise<string[]> {
     const client = this.#client;
     const { all, prefix, merge, replace = false, dryRun, at, fromOtherCluster } = this.#flags;
-    const origin = subrange.snapshots.find(({ cluster }) => cluster !== undefined)?.cluster ?? 'unknown';
+    const sourceCluster = subrange.snapshots.find(({ cluster }) => cluster !== undefined)?.cluster ?? 'unknown';
     const isEmpty = !(await hasKeys(client, this.#range));
     if (!isEmpty) requireModeAndTime(this.#source, this.#flags); // Keys may have been written during the download.
-    const isNewCluster = all === true && isEmpty && origin !== client.clusterId;
+    const isNewCluster = all === true && isEmpty && sourceCluster !== client.clusterId;
     if (isNewCluster) requireCurrentUsers(subrange.snapshots, this.#flags);
-    const mismatch = await this.#describeMismatch(origin, point);
-    if (mismatch !== undefined && !isNewCluster) await this.#checkForeignOrigin(mismatch, isEmpty);
+    const mismatch = await this.#describeMismatch(sourceCluster, point);
+    if (mismatch !== undefined && !isNewCluster) await this.#checkForeignBackup(mismatch, isEmpty);
     // With the wrong backup or time, --replace would only delete keys.
     if (!(isNewCluster && subrange.users) && !(await hasKeys(subrange.store, subrange.range)))
       throw new UsageError(
@@ -183,10 +183,10 @@ class RunningClusterRestore {
     ];
     if (dryRun) return resumeFlags;
     const selection = { prefix: Buffer.from(this.#range.first).toString('base64'), replace };
-    await client.cluster.controlBackup({ type: 'restore', ...selection, cluster: origin, timeMs: point.timeMs });
-    if (!all || origin === client.clusterId) return resumeFlags;
+    await client.cluster.controlBackup({ type: 'restore', ...selection, cluster: sourceCluster, timeMs: point.timeMs });
+    if (!all || sourceCluster === client.clusterId) return resumeFlags;
     this.#notify(
-      `restoring ${describePoint(point)} of cluster ${origin}. If this is interrupted, ${howToResume(resumeFlags)}`,
+      `restoring ${describePoint(point)} of cluster ${sourceCluster}. If this is interrupted, ${howToResume(resumeFlags)}`,
     );
     await this.#prepareAsReplacement(subrange, isEmpty);
     return resumeFlags;
@@ -211,10 +211,10 @@ class RunningClusterRestore {
   }
 
   /** Says why the backup may not be this cluster's. A copy of a data directory has the same id, but another history. */
-  async #describeMismatch(origin: string, point: SourcePoint): Promise<string | undefined> {
+  async #describeMismatch(sourceCluster: string, point: SourcePoint): Promise<string | undefined> {
     const { clusterId, cluster } = this.#client;
-    if (origin !== clusterId)
-      return `the backup is from cluster ${origin}, but the endpoints belong to cluster ${clusterId}`;
+    if (sourceCluster !== clusterId)
+      return `the backup is from cluster ${sourceCluster}, but the endpoints belong to cluster ${clusterId}`;
     if (point.kind === 'file') {
       const { madeBy } = point;
       if (madeBy === undefined) return undefined;
@@ -233,7 +233,7 @@ class RunningClusterRestore {
   }
 
   /** @throws UsageError if the backup of another cluster would change existing keys without permission. */
-  async #checkForeignOrigin(summary: string, isEmpty: boolean): Promise<void> {
+  async #checkForeignBackup(summary: string, isEmpty: boolean): Promise<void> {
     if (this.#flags.fromOtherCluster) return;
     if (!this.#flags.dryRun && !isEmpty)
       throw new UsageError(

@@ -43,7 +43,10 @@ const STORE_TIMEOUT_MS = 600_000;
 const STORE_OVERHEAD_BYTES = 16 * MiB;
 const STORE_LIMITS = { segmentBytes: 1 * MiB };
 const FILE_OVERHEAD_BYTES = 4 * KiB;
-/** A subrange is on disk as files, as a store, and as the output of that store's compactions. */
+/**
+ * The space that a subrange may need, as a multiple of its size. It is on disk three times: as files, as a store, and
+ * as the output of that store's compactions. The fourth copy is a margin.
+ */
 const COPIES_PER_SUBRANGE = 4;
 const SUBRANGE_BYTES_MIN = 256 * KiB;
 /** Subranges are planned at this fraction of their limit, because their sizes are only estimated from samples. */

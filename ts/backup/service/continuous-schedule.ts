@@ -262,7 +262,7 @@ export class BackupSchedule {
     const running = isUnlisted && (await deps.fullUploads.mayBeRunning(lastFull)) ? lastFull : undefined;
     this.#chain = await monitor.findLiveChain(running?.sequence);
     if (running !== undefined && firstPoint?.id === running.pointId) this.#chain ??= new LiveChain(firstPoint);
-    // Retention must not run under a setting that the record does not have.
+    // This also commits the current periods, which the backup record must have before retention deletes by them.
     await history.update({ checks: monitor.progress });
     monitor.start();
     if (running !== undefined && running.sequence > monitor.progress.chainStart) this.#awaitFull(running, monitor);

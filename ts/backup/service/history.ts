@@ -2,7 +2,7 @@
 // two have different *histories*. docs/internals/continuous-backup.md describes the design.
 //
 // A *schedule* (continuous-schedule.ts) makes the restore points for one term of leadership and one setting. A *writer*
-// is the random id of a schedule. The *backup record* is the replicated row in which schedules keep their histories.
+// is the random id of a schedule.
 import { crc32 } from 'node:zlib';
 import type { Random } from '../../base/clock.js';
 import type { InternalClient } from '../../kv/internal-client.js';

@@ -86,7 +86,7 @@ export class ChainLoader {
   /**
    * Follows the links from a point back to the nearest intact full backup, listing one chain at a time.
    *
-   * @param fullName - Passes all other full backups, and stops only at this one.
+   * @param fullName - The name of the full backup at which to stop. Any nearer one is skipped.
    */
   async chainTo({ historyId, point, index }: FoundPoint, fullName?: string): Promise<Chain | undefined> {
     const starts = index.chainsOf(historyId).map(({ full }) => full.point.sequence);

@@ -15,7 +15,7 @@ export interface ListedBackup extends BackupObject {
 
 /**
  * The files of one restore point. A periodic full backup is of a point that also has an incremental backup, so a
- * restore can pass it, and use the chain before it.
+ * restore can skip the full backup, and use the chain before it.
  */
 export interface ListedPoint extends Pick<BackupObject, 'clusterId' | 'historyId' | 'point'> {
   readonly full?: ListedBackup;
@@ -177,7 +177,7 @@ export function coverageOf(chains: readonly { readonly ranges: readonly TimeRang
  * outage, so a long gap adds to the age of the points before it only once backups have run for a while after it.
  *
  * @param waitedMs - For how long no point has been added and the clocks have not jumped. This time must count, so
- *   that retention frees a full target.
+ *   that retention frees a target that has run out of space.
  */
 export function retentionCutoff(
   chains: readonly ChainSummary[],

@@ -59,7 +59,10 @@ class RoutingHandler implements Handler {
     this.#caPath = caPath;
   }
 
-  /** An error on the way through a proxy gets `proxyVariable`, because the proxy's URL may contain a password. */
+  /**
+   * Adds `proxyVariable`, the name of the environment variable that selected the proxy, to the error of a request.
+   * Messages show that name instead of the proxy's URL, which may contain a password.
+   */
   async handle(...[request, options]: Parameters<Handler['handle']>): ReturnType<Handler['handle']> {
     const isSecure = request.protocol === 'https:';
     const proxyVariable = isExempt(request) ? undefined : variableInUse(isSecure ? 'https_proxy' : 'http_proxy');

@@ -104,7 +104,7 @@ export class S3Target implements BackupTarget {
     }
   }
 
-  /** Resumes after a broken connection. Objects never change, so the parts belong together. */
+  /** Resumes after a broken connection. Objects never change, so all downloaded ranges are of the same bytes. */
   async *get(name: string, signal?: AbortSignal): AsyncGenerator<Uint8Array> {
     let body: Readable | undefined = (await this.#openDownload(name, 0, signal)).Body as Readable;
     for (let offset = 0, interruptions = 0; ; body = undefined) {
@@ -173,7 +173,10 @@ export class S3Target implements BackupTarget {
     }
   }
 
-  /** Some servers, such as rclone, list by time. They show it by ignoring a start that is not the name of an object. */
+  /**
+   * Returns true if the server is found to list by name. Some servers, such as rclone, list by time. They ignore a
+   * `StartAfter` that is not the name of an object, so they return objects even for one that sorts after all our names.
+   */
   async #probeOrder(signal?: AbortSignal): Promise<boolean> {
     const hasObjectAfter = async (name: string): Promise<boolean> => {
       for await (const page of this.#pages(name, 1, signal)) if (page.length > 0) return true;

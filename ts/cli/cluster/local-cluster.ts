@@ -141,7 +141,7 @@ function memoryBytesPerNode(totalBytes: number | undefined, nodeCount: number): 
   return Math.floor(totalBytes / nodeCount);
 }
 
-/** @throws UsageError if the count differs from that of the existing cluster, or if the port ranges would overlap. */
+/** @throws UsageError if the count differs from that of the existing cluster, or if client and peer ports overlap. */
 function resolveNodeCount(options: LocalClusterOptions, existingCount: number | undefined): number {
   const { dataDir, clientPortBase, peerPortBase, nodes = existingCount ?? NODES_DEFAULT } = options;
   if (existingCount !== undefined && existingCount !== nodes) {

@@ -33,11 +33,12 @@ export async function safeToStop(argument: string, flags: ClientFlags, io: Io): 
   const id = idArgument('<id>', argument);
   const options = resolveConnection(flags, io);
   const answers = await Promise.all(resolveEndpoints(flags, io).map((endpoint) => fetchVerdict(endpoint, id, options)));
-  // A node that is cut off blames all others, so the node that sees the fewest problems knows best.
-  const rank = (verdict: StopSafety): number => (verdict.safe ? -1 : verdict.waitFor.length);
+  // A partitioned node reports all others as unreachable, so the verdict that waits for the fewest nodes is used. A
+  // safe verdict sorts before all unsafe ones, including those with an empty `waitFor`.
+  const sortKey = (verdict: StopSafety): number => (verdict.safe ? -1 : verdict.waitFor.length);
   const [verdict] = answers
     .filter((answer): answer is StopSafety => !EraftError.is(answer))
-    .sort((a, b) => rank(a) - rank(b));
+    .sort((a, b) => sortKey(a) - sortKey(b));
   if (verdict === undefined) throw explainConnectError(answers[0]);
   const text = verdict.safe ? `node ${id} is safe to stop\n` : `node ${id} is NOT safe to stop: ${verdict.reason}\n`;
   await writeResult(io, flags, verdict, text);

@@ -1,5 +1,4 @@
-// Export, import and restore copy a collection in *parts*. Each part fits into one line of an export, and is written by
-// one atomic Redis request.
+// Divides a collection into parts, validates them and writes them, for export, import and restore.
 import type { Bytes } from '../../base/bytes.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import type { CollectionType, KeyValue, RedisWord } from '../../client/key-value.js';

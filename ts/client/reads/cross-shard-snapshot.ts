@@ -98,8 +98,8 @@ export class CrossShardSnapshotHandle {
   }
 
   /**
-   * Returns the snapshot's shard in which a scan of the range starts: its lowest shard, or its highest if `reverse` is
-   * set.
+   * Returns the snapshot's shard in which a scan of the range starts: the lowest shard of the range, or the highest if
+   * `reverse` is set.
    */
   firstShardOf({ first, end }: KeyRange, reverse: boolean): Shard | undefined {
     if (!reverse) return this.shardForKey(first);

@@ -314,7 +314,7 @@ export class Scanner {
       // A snapshot keeps its range after a split, so the check of `Shard.neighbor` is disabled for it.
       neighbor: state.readSnapshot === undefined ? shard.neighbor : undefined,
       description: PAGE_REQUEST,
-      // `fetchPage` handles this error, by switching to a linearizable read.
+      // `#fetchPage` handles this error, by switching to a linearizable read.
       noRetryCode: linearizable ? undefined : 'ERAFT_KEY_LOCKED',
       deadline,
       signal: plan.signal,

@@ -125,11 +125,11 @@ export class Attempt {
     return new Promise((resolve, reject) => {
       this.#assertActive();
       const writes = this.hasWrites ? keys.map((key) => this.#writes.of(key)) : undefined;
-      const storedKeys = writes ? keys.filter((_, i) => needsStoredEntry(writes[i] as KeyWrites)) : keys;
+      const keysToFetch = writes ? keys.filter((_, i) => needsStoredEntry(writes[i] as KeyWrites)) : keys;
       const onEntries = (stored: StoredEntries): void => {
         this.#pendingReadCount--;
         try {
-          for (let i = 0; i < stored.length; i++) this.#reads.addKey(storedKeys[i] as RetainedBytes, stored[i]);
+          for (let i = 0; i < stored.length; i++) this.#reads.addKey(keysToFetch[i] as RetainedBytes, stored[i]);
           resolve(decode(writes ? applyWritesToEach(stored, writes) : stored));
         } catch (error) {
           reject(error);
@@ -144,8 +144,8 @@ export class Attempt {
       this.#pendingReadCount++;
       try {
         this.#assertInTime();
-        if (storedKeys.length === 0) onEntries([]);
-        else this.#backend.read(storedKeys, this.#options, onEntries, onError);
+        if (keysToFetch.length === 0) onEntries([]);
+        else this.#backend.read(keysToFetch, this.#options, onEntries, onError);
       } catch (error) {
         onError(error);
       }

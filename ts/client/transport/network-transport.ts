@@ -439,7 +439,8 @@ export class NetworkTransport implements ClientTransport {
   }
 
   #onRoundFailed(reason: EraftError): void {
-    // A round dials both configured and discovered endpoints. These checks use only the configured ones.
+    // A round dials both configured and discovered endpoints. Where all endpoints must have failed in the same way,
+    // only the configured ones count. One endpoint of either kind suffices for `authError` and `foreignError`.
     const { endpoints: configuredEndpoints } = this.#options;
     if (this.#round.authError !== undefined) this.#events?.onAuthFailed?.(this.#round.authError);
     const configuredErrors = configuredEndpoints.map((address) => this.#round.permanentErrors.get(address));

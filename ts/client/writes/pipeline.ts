@@ -10,8 +10,9 @@
 // Why:     all copies of a batch have the same bytes, session and sequence number, and the log applies a sequence
 //          number once. A batch is re-encoded or moved to another session (QueuedBatch.seal, #requeueFrom) only if
 //          every copy was definitely rejected, or if an earlier batch of its session will never be in the log, and
-//          nothing after a gap is applied. A group that has lost keys in a split responds with ERAFT_WRONG_SHARD and
-//          never regains them, so no copy can be applied after that response either.
+//          nothing after a gap is applied. It also moves after the result `BATCH_STATUS.wrongShard`: the log found
+//          no earlier copy applied, and a group never regains the keys that it lost in a split. The error
+//          ERAFT_WRONG_SHARD, in contrast, rejects only one copy.
 // Assumes: a node's `not-applied` response is final for the copy that it answers (docs/internals/protocol.md,
 //          "Errors").
 // Tested:  test/unit/client/exactly-once.test.ts, against a model of the log with lost, duplicated and delayed copies.

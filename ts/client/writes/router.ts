@@ -3,8 +3,8 @@
 // Ordering needs two queues. On the *fast path*, a write goes straight into the *plain* pipeline of its shard. A write
 // that could overtake an earlier one first waits in the *dependency queue* (dependency-queue.ts).
 //
-// Calls go one way: the router fills pipelines, a pipeline returns the writes that it cannot apply to the dependency
-// queue, and the router takes them from there. `LANE` (../pipeline.ts) explains why a shard has several pipelines.
+// A pipeline never calls the router: it returns the writes that it cannot apply to the dependency queue, and the router
+// takes them from there. `LANE` (../pipeline.ts) explains why a shard has several pipelines.
 //
 // SAFETY: writes to one key are applied in call order and at most once, however often the key's shard splits.
 // Claim:   a write enters a pipeline only if every earlier write to its key is ahead of it in that pipeline or has
@@ -13,8 +13,8 @@
 //          has split, the pipeline drains: later writes to the whole old range wait until everything sent through it
 //          has received a response. Writes that the group rejected as not applied are rerouted before those later
 //          writes. Likewise, a deleteRange that takes several steps holds back later writes (dependency-queue.ts).
-// Assumes: shards split but never merge. A batch that is rejected with ERAFT_WRONG_SHARD was not applied in that group
-//          and never will be (docs/internals/protocol.md, "Shards").
+// Assumes: shards split but never merge. A batch whose result is `BATCH_STATUS.wrongShard`, or of which every copy was
+//          definitely rejected, was not applied in that group and never will be (docs/internals/protocol.md, "Shards").
 // Tested:  test/unit/client/shards-random.test.ts, against groups that split at random times.
 //
 // SAFETY: writes to one key are applied in call order, even if they use different pipelines.

@@ -103,7 +103,8 @@ export function framePermissions(rules: FrameRules, frame: Uint8Array): readonly
  */
 function redisPermission({ flags, key, value, operands }: DecodedCommand<typeof COMMAND.redis>): Permission {
   if ((flags & COMMAND_FLAG.aclScoped) === 0 || operands.timeUs !== undefined) return ADMIN;
-  // A request without keys is routed by the smallest key. A cross-shard request would lock that key.
+  // A request without keys names the smallest key only for routing, so it needs no right to that key. A cross-shard
+  // request does need the right, because it would lock the key.
   const isKeyless = compareBytes(key, SMALLEST_KEY) === 0 && (flags & COMMAND_FLAG.crossShard) === 0;
   return { right: 'read', keys: isKeyless ? { first: key, end: key } : new SingleKeyRange(key), redisRequest: value };
 }

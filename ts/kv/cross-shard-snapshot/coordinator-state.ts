@@ -77,7 +77,7 @@ export function startPinning(id: number, plan: SnapshotPlan): CoordinatorTransit
 //          visible in one read snapshot but missing from another.
 // Why:     a read snapshot covers its leader's whole log. After that instant the leader checks that its log has not
 //          grown, and a quorum confirms that there was no other leader. So no reader, watcher or follower can have
-//          seen newer data. No key has expired either, because only log entries advance the expiry clock. A
+//          seen newer data. No key has expired either, because only log entries advance TTL time. A
 //          transaction commits in its coordinator's log, and keeps the keys of other shards locked until its writes
 //          are applied there. The coordinator of each lock is pinned at the same instant, and keeps the lock's write
 //          set as long as the lock exists. That write set thus holds exactly the committed writes that the locked

@@ -31,7 +31,8 @@ import { groupsCovering, mergePlans, type SnapshotPlan, type SnapshotScope } fro
 const RETRY_BACKOFF = { initialMs: 10, maxMs: 500 };
 /**
  * Taking a snapshot pauses writes. After each pause, a coordinator waits for `COOLDOWN_FACTOR` × the pause's duration ×
- * the number of nodes that have recently coordinated snapshots. Writes are thus paused for less than half of the time.
+ * the number of nodes that have recently coordinated snapshots. Writes are thus paused for less than half of the time,
+ * unless `COOLDOWN_MS_MAX` cuts the waits short.
  */
 const COOLDOWN_FACTOR = 2;
 /** The longest cooldown equals the longest time for which one snapshot can pause writes. */

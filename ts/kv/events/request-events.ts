@@ -1,7 +1,8 @@
 // Records the events that request frames cause. This happens on the node that receives a request from its client,
 // because only that node knows the user.
 //
-// Commands that only nodes may send are rejected here too, so that an ordinary write is searched only once.
+// Commands that only nodes may send are rejected here too, so that one pass over a write's commands finds both those
+// and its range deletions.
 import { EraftError } from '../../base/errors.js';
 import type { KeyRange } from '../../base/key-range.js';
 import {

@@ -13,8 +13,9 @@
 //          commits or releases the lock. Later requests are younger, and a transaction whose wait ends in a moving
 //          queue tries again with its original start time (txn/coordinator.ts).
 // Assumes: the coordinators are available, and keep their leaders. The queue moves: a request that sees no lock ahead
-//          of it released within its time limit (`lockWaitMs`, blocked-requests.ts) is rejected, and its retry is the
-//          youngest request. Clock skew only changes which request counts as older.
+//          of it released within its time limit is rejected, and its retry is the youngest request. That limit is
+//          `lockWaitMs` (txn/steps.ts) for a transaction, and is set in blocked-requests.ts for other requests. Clock
+//          skew only changes which request counts as older.
 // Tested:  test/sim/scenarios/shards/lock-contention.test.ts
 
 import { toLatin1 } from '../../base/bytes.js';

@@ -30,7 +30,7 @@ export function isReadableSynchronously(replica: ReplicaHandle): boolean {
   return !replica.isStopped && !replica.isQuarantined && !mayHaveDowntimePending(replica);
 }
 
-/** Returns true until a sole voter has applied its no-op entry, which adds the node's downtime to the expiry clock. */
+/** Returns true until a sole voter has applied its no-op entry, which adds the node's downtime to TTL time. */
 export function mayHaveDowntimePending(replica: ReplicaHandle): boolean {
   return !replica.isEstablishedLeader && isSoleVoter(replica);
 }

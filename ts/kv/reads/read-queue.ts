@@ -381,7 +381,7 @@ export class ReadQueue {
    * Why:     no command from the applied index up to the commit index, which is at least the read index, writes, locks
    *          or moves its keys. Entries also advance log time, but no key expires by the time of the last one. The
    *          next expiry is that of the executed state, where the keys have the same TTLs, because only committed
-   *          entries are executed. A no-op entry can add downtime to the expiry clock, so all reads wait for one.
+   *          entries are executed. A no-op entry can add downtime to TTL time, so all reads wait for one.
    * Assumes: clients do not take the revision of a whole `ReadResult` for the shard's latest revision.
    * Tested:  test/unit/kv/reads-during-deletion.test.ts
    */

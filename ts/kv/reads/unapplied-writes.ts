@@ -18,9 +18,9 @@ const RANGES_MAX = 64;
  * busy with a large range deletion or waits for the disk. `ReadQueue` uses this to serve confirmed reads of other keys.
  * It decodes the log for that, because recording the keys when they are proposed would cost every write.
  *
- * The index of a read lease (native/core/src/engine/leases.rs) cannot answer this. It exists only during a lease, and
- * holds hashes, so it counts a range deletion as a change of every key. Conversely, this class cannot serve a lease: it
- * is built on demand on the node's thread, and ignores uncommitted entries.
+ * A read lease also tracks unapplied writes (native/core/src/engine/leases.rs), but only while it is held, and by key
+ * hash, so it counts a range deletion as a change of every key. Conversely, this class cannot serve a lease: it is
+ * built on demand on the node's thread, and ignores uncommitted entries.
  */
 export class UnappliedWrites {
   readonly appliedIndex: number;

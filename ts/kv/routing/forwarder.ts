@@ -161,7 +161,7 @@ export class Forwarder {
     }
   }
 
-  /** Frees the pool space of abandoned requests before its lack causes new requests to be rejected. */
+  /** Removes abandoned requests once a pool is half full, so that they do not cause new requests to be rejected. */
   tick(): void {
     if (this.#isAnyPoolHalfFull()) this.#sweep();
   }

@@ -7,8 +7,8 @@ import type { ReplicaId } from '../../raft/messages.js';
 import type { Network } from '../../transport/network.js';
 
 /**
- * Explains why this node knows no leader for a group, for use in timeout errors. Returns undefined if a leader is
- * known.
+ * Explains why this node knows no leader for a group, or that it leads the group with a quarantined replica, for use in
+ * timeout errors. Returns undefined if neither is the case.
  */
 export function explainNoLeader(cluster: ClusterView, network: Network, replica: ReplicaView): string | undefined {
   const { nodeId } = cluster;

@@ -151,7 +151,6 @@ export class ShardSplitMonitor {
   async #askController(exceededLimit: ExceededLimit, key?: string): Promise<string | undefined> {
     const keys = { start: base64Of(this.#range.first), end: base64Of(this.#range.end), key: key && base64Of(key) };
     try {
-      // Resolves when the controller's response, a `configuration` frame, arrives.
       const frame = encodePlacementRequest({ type: 'autoSplit', ...exceededLimit, ...keys });
       await this.#deps.client.request(frame, FRAME.shardLayout, () => undefined);
       return undefined;

@@ -14,7 +14,7 @@ import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
 import { checkLocalReadsAllowed } from '../reads/local-reads.js';
 import type { ReadExecutor } from '../reads/read-executor.js';
-import { ReadRound } from '../reads/read-round.js';
+import { NO_TERM, ReadRound } from '../reads/read-round.js';
 import { type WaitingWatch, WatcherSet } from './watchers.js';
 
 /**
@@ -135,7 +135,7 @@ export class ChangeFeed {
     const { turns, bufferPool } = this.#deps;
     const body = frameBody(encodeChangeRequest(request));
     this.#pacer.add(request.position, (onEnded) => {
-      const round = new ReadRound(this.#replica, bufferPool, /* term */ 0);
+      const round = new ReadRound(this.#replica, bufferPool, NO_TERM);
       round.scans.push({ pending, body, onSnapshotMissing: null, onEnded });
       this.#readExecutor.add(round);
       turns.requestDataTurn();

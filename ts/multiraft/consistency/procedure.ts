@@ -160,7 +160,8 @@ export class Procedure {
       if (from === undefined && !this.#replica.damage.noticeOf(change.replica)?.hasConflict)
         throw new EraftError(error.code, `${error.message}. The cluster will try again`);
       // After an error, the operator may decide to trust another node. A retry would then overwrite that node's data.
-      // A conflict ends only when the operator acts, so a retry would be useless.
+      // With `hasConflict`, the member has committed entries that the leader lacks. Only the operator can resolve that,
+      // so a retry would be useless.
       yield* store(undefined);
       throw error;
     }
@@ -171,7 +172,7 @@ export class Procedure {
     const node = nodeOf(member);
     const leader = nodeOf(this.#replica.replicaId);
     const check = yield* this.check();
-    // A leader that this check has marked transfers its leadership, and the next leader starts again.
+    // A leader that this check has found diverged transfers its leadership, and the next leader starts again.
     while (this.#replica.isQuarantined) yield;
     const isSuspect = check.outcome === 'disputed' || check.diverged.includes(node);
     if (isSuspect && from !== undefined && from !== leader) {

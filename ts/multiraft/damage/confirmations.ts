@@ -95,7 +95,8 @@ export class Confirmations {
    * true, and one for each shard that the confirming replica has split off but the local replica has not.
    */
   coversLocalRange(group: number, accepts: (confirmation: CopyConfirmation) => boolean): boolean {
-    // Any copy of a new shard is later than the local one, and no step in that shard relies on this node.
+    // For a shard that was split off, any confirmation will do. Every replica of that shard is newer than the local
+    // data, which precedes the split, and no deletion of such a replica relies on this node's data.
     const isConfirmed = (shard: ShardDescriptor) => this.ofShard(shard).length > 0;
     return this.#unexpiredOf(group).some((each) => accepts(each) && this.#splitOff(each)?.every(isConfirmed) === true);
   }

@@ -58,7 +58,7 @@ export class StaleStoreDetector {
       .filter(({ nodes, learners }) => nodes.includes(nodeId) || learners.includes(nodeId))
       .map(({ bytes }) => SHARD_SIZE_MARGIN * bytes);
     const total = sizes.reduce((sum, bytes) => sum + bytes, 0);
-    // Freed space first refills the reserve, of which at most half is used unless it is low.
+    // Freed space first refills the reserve. Without room, up to half of the reserve is used, or all if `isReserveLow`.
     const usedReserveMax = roomBytes > 0 ? 0 : reserveBytes / (isReserveLow ? 1 : 2);
     const canSupply = (node: number) => node !== nodeId && links.canReach(node);
     // A replica is dispensable if it is empty, or if the other intact and reachable voters are a quorum.

@@ -174,7 +174,7 @@ export class StoreRepair {
         confirmations.request(replica.groupId, this.#peersOf(replica));
   }
 
-  /** A damaged store takes no snapshot, so the replica's own configuration may be too old to include its leader. */
+  /** A damaged store accepts no snapshot, so the replica's own configuration may be too old to include its leader. */
   #peersOf({ groupId, knownMembers, leader }: Replica): readonly number[] {
     const { shardMap, nodeId } = this.#options;
     const nodes = [...knownMembers.members, leader].map(nodeOf);
@@ -209,8 +209,9 @@ export class StoreRepair {
   // Why:     the leader forgets its confirmations before it sends `DiscardSources`, so a removal is either proposed
   //          already, and P is not listed, or starts again. An earlier leader's proposal cannot commit any more. A
   //          later leader has no confirmation from this node, whose term would otherwise be higher. A replica that has
-  //          no entry since its split needs no leader: every step with a leader requires an entry of that leader's
-  //          term, so none relies on it. Its group may have no quorum until other nodes are rebuilt.
+  //          no entry since its split does not wait for a leader, because its group may have no quorum until other
+  //          nodes are rebuilt. No removal can rely on that replica: a leader accepts only the confirmation of a
+  //          replica that has an entry of the leader's term.
   // Assumes: the leader has committed an entry in its term. `discardSourcesOf` describes the one exception.
   // Tested:  test/sim/scenarios/last-intact-replica.test.ts
   #isReplaceable(replica: Replica, { confirmations, sources }: Confirming): boolean {
@@ -369,9 +370,10 @@ export class StoreRepair {
 /**
  * Returns the leader's response to `node`, or undefined if the replica does not lead or has to commit an entry first.
  *
- * A damaged store takes no snapshot, so a leader whose quorum needs one commits nothing before a discard. It then
- * responds to every node, because two nodes could otherwise wait for each other: each needs a snapshot in one group,
- * and a response in the group in which the other node needs a snapshot.
+ * A damaged store accepts no snapshot. If a voter needs one, the leader may thus commit nothing until that voter has
+ * discarded its store, and so responds without a commit. It responds to every node, not only to that voter, because two
+ * nodes could otherwise wait for each other: each needs a snapshot in one group, and a response in the group in which
+ * the other node needs a snapshot.
  *
  * Until this leader has committed an entry, an earlier leader's entry that ends a joint configuration might still
  * commit, and remove the outgoing voters. They are therefore not named as sources, unless `node` cannot have confirmed
@@ -401,8 +403,8 @@ function discardSourcesOf(replica: Replica, id: number, node: number): DiscardSo
 
 /**
  * Returns whether a leader must keep its store. Its rebuild would wait for the commit of its last entry, which may need
- * a voter that takes a snapshot only from the leader. A damaged voter is rebuilt from any peer, and may be waiting for
- * this node's discard in another group.
+ * a voter that accepts a snapshot only from the leader. A damaged voter is rebuilt from any peer, and may be waiting
+ * for this node's discard in another group.
  */
 function mustSendSnapshotFirst(leader: Replica): boolean {
   const { commitIndex, lastIndex, latestConf, damage } = leader;

@@ -6,7 +6,7 @@ export const LOG_TIME_STEP_MS_MAX = 60_000;
 /**
  * Computes log time. A record's time is the previous record's time plus the monotonic time since this replica created
  * or received that record, capped at one minute. So log time continues through an election, never decreases, and never
- * runs faster than the replicas' monotonic clocks. No wall clock affects it.
+ * runs faster than the replicas' monotonic clocks, unless a test sets `skippedMs`. No wall clock affects it.
  */
 export class LogClock {
   /** Added to the time of the next record, without the limit of one step; see `ReplicaHandle.skipLogTime`. */

@@ -66,8 +66,8 @@ export class Proposer {
   /** Turns the accumulated commands into log entries, and reports the outcome for each record. */
   proposeCommands(listener: ReplicaListener | null): void {
     const { raft, proposals } = this.#options;
-    // The no-op entry must not displace the commands that caused it. While the clocks drift apart, each retry could
-    // cause another no-op entry, and be rejected again although the group is idle.
+    // A no-op entry that is appended here does not count towards the limit on uncommitted bytes. Otherwise it could get
+    // the commands rejected in an idle group, and while the clocks drift apart, so could the no-op entry of each retry.
     const exemptBytes = this.#renewUnixTime() ? NOOP_ENTRY_BYTES : 0;
     for (const record of proposals.drain()) {
       const proposed = raft.propose(paddedSizeOf(record), exemptBytes);
@@ -157,6 +157,7 @@ export class Proposer {
 
   /**
    * Proposes a split at `key`. `origin` describes the cause of the split.
+   * @param firstSplitKey - See `GroupConf.firstSplitKey`.
    * @returns Undefined if the split was appended to the log, or otherwise the reason why it was rejected.
    */
   proposeSplit(key: Uint8Array, childGroupId: number, origin: ShardOrigin, firstSplitKey?: string): string | undefined {

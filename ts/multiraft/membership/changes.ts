@@ -75,7 +75,8 @@ export interface MemberView {
  *
  * @throws EraftError `ERAFT_BAD_REQUEST` if the change is invalid, `ERAFT_VERSION` if the joining node's version is
  *   incompatible, `ERAFT_NEEDS_FORCE` if it would reduce fault tolerance, or `ERAFT_UNAVAILABLE` if it is not possible
- *   now.
+ *   now. A join also fails with `ERAFT_IDENTITY_MISMATCH` if the node was removed after an earlier attempt, and with
+ *   `ERAFT_TLS` if its certificate names an id that is already used.
  */
 export function applyChange(conf: GroupConf, change: RequestedChange, view: MemberView): GroupConf | null {
   switch (change.type) {
@@ -156,7 +157,7 @@ export function assertKeepsUndivergedVoter(conf: GroupConf): void {
   );
 }
 
-/** Promotes caught-up learners if the group has too few voters. The resulting number of voters is always odd. */
+/** Promotes caught-up learners if the group has too few voters. A promotion always leaves an odd number of voters. */
 export function promoteLearners(conf: GroupConf, view: MemberView): GroupConf {
   const voters = membersWithRole(conf, ROLE.voter);
   const learners = promotableLearners(conf, view).filter((id) => !isDiverged(conf, id));

@@ -28,11 +28,11 @@ interface Step {
 // SAFETY: a replica votes and acknowledges entries even if its store is damaged or was discarded.
 // Claim:   no configuration removes the members from which the remaining ones would have to be rebuilt.
 // Why:     a configuration that removes a member, or begins to, is proposed only after a remaining replica has
-//          confirmed a store with everything that was committed when the step began. The leader may have a part of that
-//          only in its log. Entering and leaving a joint configuration are separate steps. A step begins again whenever
-//          a node announces the discard of its store. A discard that relies on a leaving member has therefore begun
-//          before the step, and its node confirms nothing for it. After the proposal, `DiscardSources` omits the
-//          removed members.
+//          confirmed a store with everything that was committed when the step began. If the leader remains, its store
+//          may lag, because its log has the rest. Entering and leaving a joint configuration are separate steps. A step
+//          begins again whenever a node announces the discard of its store. A discard that relies on a leaving member
+//          has therefore begun before the step, so the discarding node confirms nothing for the step. After the
+//          proposal, `DiscardSources` omits the removed members.
 // Assumes: the leader has committed an entry in its term, and has applied it.
 // Tested:  test/sim/scenarios/last-intact-replica.test.ts
 /** Holds back a leader's configurations that remove a member, until a remaining one has confirmed its copy. */

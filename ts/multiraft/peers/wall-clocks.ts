@@ -55,7 +55,7 @@ const UNKNOWN: TimeBounds = { earliest: 0, latest: Number.POSITIVE_INFINITY };
 // Tested:  test/sim/scenarios/downtime.test.ts; NoEarlyExpiry in the simulator
 /**
  * Reads the wall clocks of the other nodes once per second (Cristian's algorithm), and derives the Unix time from them.
- * Every decision that depends on the time of day gets it from here.
+ * Key expiry and the backup schedule get the time of day from here, not from the local clock alone.
  */
 export class WallClocks {
   /** True if the time has jumped forward between the last two ticks, as it does when the machine was suspended. */

@@ -195,7 +195,7 @@ export class ReplicaLifecycle {
         this.#retain(group, replicaId, childConf);
         continue;
       }
-      // The child's log starts after the split entry, and continues the parent's expiry clock and revision counter.
+      // The child's log starts after the split entry, and continues the parent's log time and revisions.
       const position = {
         compactedIndex: index,
         compactedTerm: term,
@@ -518,7 +518,8 @@ export class ReplicaLifecycle {
     const isParentId = scheduler.find(origin.from)?.replicaId === replicaId;
     if (storage.damage.record().hasLostLog)
       return isInherited === true && isParentId && !(origin.from === META_GROUP && admission.isRepairing);
-    // Any other voter began as a learner on this node. If it is absent, the node has been rolled back without noticing.
+    // A voter whose id does not come from a split began as a learner on this node. If its replica is absent, the node
+    // has been rolled back without noticing.
     const isFounder = ordinalOf(replicaId) === 0;
     return isInherited === true || isFounder || isParentId || this.#isTombstoned(origin.from, replicaId);
   }
@@ -540,8 +541,10 @@ export class ReplicaLifecycle {
   // - A local group has no state yet and may be an ancestor. The snapshot that it receives may precede the split.
   // - A local group has no state yet and may be a descendant. The new group's log may contain the split that creates
   //   it.
-  // A local replica with state between the two groups separates them. No split replaces its state, so the ancestor's
-  // log cannot take it back to before its own splits. Once it is removed, its tombstone keeps it from running again.
+  // The last two cases do not apply if a third group, which descends from one of the two and is an ancestor of the
+  // other, has a replica with state on this node. The ancestor's log can create the descendant only by way of that
+  // third group. But no split replaces existing state, so the third group does not return to the time before its own
+  // splits. Once its replica is removed, a tombstone keeps that replica from running again.
   // Assumes: a child's group id exceeds its parent's (ts/placement/requests.ts).
   // Tested:  test/unit/kv/split-races.test.ts
   /**

@@ -57,7 +57,8 @@ export class RetainedReplicas {
   }
 
   /**
-   * The files of a store that cannot be opened may become readable again. Their index is unknown, so any copy counts.
+   * Also true if the data is in a store that cannot be opened, because its files may become readable again. The applied
+   * index of that data is unknown, so any confirmed copy counts as new enough.
    */
   #mayHaveData(group: number): boolean {
     const { stateMachine, storage } = this.#options;

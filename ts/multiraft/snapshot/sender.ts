@@ -171,7 +171,7 @@ export class SnapshotSender {
       this.#interrupt(previous);
       return;
     }
-    // Responses name only the node. A transfer that its earlier, removed replica had requested would receive them.
+    // Responses name only the node, so a transfer to a removed replica on that node would take those of the new one.
     for (const other of [...this.#transfers.values()]) if (nodeOf(other.to) === nodeOf(to)) this.#end(other);
     const times = { lastActivityAt: 0, lastProgressAt: 0 };
     this.#transfers.set(to, { to, phase: { kind: 'queued' }, id: 0, wasRequested: false, ...times });

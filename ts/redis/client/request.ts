@@ -1,8 +1,8 @@
 // A Redis request, and its encoding as commands of a write batch.
 //
-// A shard may *postpone* a request, for lack of budget, a script or another shard's keys. The client then submits it
-// again. The requests that one connection has in flight form a *run* with a random id, by which the shard keeps later
-// ones from overtaking a postponed one. The *preamble* precedes the commands, and holds that id and missing scripts.
+// A shard postpones a request for lack of budget, a script or another shard's keys. The id of the request's run
+// (sequence.ts) lets the shard keep later requests from overtaking it. The *preamble* precedes the commands, and holds
+// that id and the sources of missing scripts.
 
 import { fromLatin1, toLatin1 } from '../../base/bytes.js';
 import { KeyedMap } from '../../base/keyed-hash.js';

@@ -1,5 +1,5 @@
-// The result of a Redis request, as the state machine reports it (proto/command.fbs). Replies are RESP-encoded, and held
-// in Latin-1 strings with one character per byte.
+// The result of a Redis request, as the state machine reports it (proto/command.fbs). Replies are RESP-encoded, and
+// held in Latin-1 strings with one character per byte.
 
 import type { ResultDecoder } from '../../client/writes/call.js';
 import { errorOf } from '../../client/writes/results.js';

@@ -1,6 +1,6 @@
-// The pub/sub subscriptions of this thread. PUBLISH goes through the Raft log, and the message then appears in a shard's
-// change log. Every thread with subscribers follows the change logs. Subscribers therefore receive each message once and
-// in order, even across leader changes.
+// The pub/sub subscriptions of this thread. PUBLISH goes through the Raft log, and the message then appears in a
+// shard's change log. Every thread with subscribers follows the change logs. Subscribers therefore receive each message
+// once and in order, even across leader changes.
 
 import { equalBytes } from '../../base/bytes.js';
 import { KeyedMap } from '../../base/keyed-hash.js';

@@ -1,5 +1,5 @@
-// A *run of commands* is consecutive commands of one connection that start as a unit, and share one place in the order
-// of the replies. Starting and completing a small command by itself costs several times more than executing it.
+// The interface between a connection and its runs of commands. A run has one place in the order of the replies. Runs
+// exist because starting and completing a small command by itself costs several times more than executing it.
 import type { Reply } from './replies.js';
 import type { RequestQueue } from './request-queue.js';
 

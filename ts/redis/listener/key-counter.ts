@@ -1,5 +1,5 @@
-// Counts the keys of each database for INFO. The store keeps no count, because a put does not read its key. Clients send
-// INFO whenever they connect, so it waits only briefly, and a large store is counted slowly in the background.
+// Counts the keys of each database for INFO. The store keeps no count, because a put does not read its key. Clients
+// send INFO whenever they connect, so it waits only briefly, and a large store is counted slowly in the background.
 import { sleep } from '../../base/clock.js';
 import { splitStoredKey } from '../proto/databases.js';
 import type { RedisContext } from './context.js';

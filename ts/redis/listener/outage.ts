@@ -1,5 +1,6 @@
 // How an outage appears to Redis clients. Their libraries recover from a slow reply and from a broken connection, but
-// pass an error reply on to the application. A command therefore waits, and if that does not help, its connection closes.
+// pass an error reply on to the application. A command therefore waits, and if that does not help, its connection
+// closes.
 //
 // SAFETY: an error reply is final.
 // Claim:   a write that has received an error reply does not commit later. A pop thus loses its element only if its

@@ -2,7 +2,7 @@ import type { AclScope } from '../../proto/users.js';
 import type { Reply, ReplyOrPromise } from './replies.js';
 import type { Args } from './request-reader.js';
 
-/** A command in the form that the replicated state machine executes, after it is committed in the Raft log. */
+/** A command in the form that its shard executes, after it is committed in the Raft log. */
 export interface ReplicatedCommand {
   readonly args: Args;
   /** The database to which the keys in `args` belong. Default: 0. */

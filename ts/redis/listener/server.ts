@@ -2,8 +2,9 @@
 // watches on an in-process transport, like any other client. The semantics of data commands and scripts are implemented
 // in the state machine, in native/redis/src.
 //
-// It may import ts/client, ts/kv and lower layers. After this file, read connection.ts (sockets and limits),
-// command-order.ts and dispatch.ts (checks and execution). docs/how-to/develop/redis-clients.md is the user's guide.
+// It may import ts/server/common, ts/client, ts/kv and lower layers. After this file, read connection.ts (sockets and
+// limits), command-order.ts and dispatch.ts (checks and execution). docs/how-to/develop/redis-clients.md is the user's
+// guide.
 import { once } from 'node:events';
 import type { AddressInfo, ListenOptions, Server, ServerOpts, Socket } from 'node:net';
 import { type Clock, sleep } from '../../base/clock.js';
@@ -219,7 +220,10 @@ export class RedisServer {
     void this.#attached?.stores.closeAll();
   }
 
-  /** Stops listening, and closes the connections. Running commands may outlast `drainMs`, or a pop would be lost. */
+  /**
+   * Stops listening, and closes the connections. A connection with commands in flight stays open beyond `drainMs`,
+   * because a pop has already removed its element, which would be lost with the reply.
+   */
   async close(): Promise<void> {
     this.#unsubscribeLeaderChange?.();
     this.#tlsAcceptor?.close();

@@ -1,5 +1,5 @@
-// Connects the Redis listeners on the threads of one node, so that their clients see one server. The listeners on the
-// other threads are this one's *siblings*. Each thread defines the same queries and updates, and then calls `start`.
+// Connects the Redis listeners on the threads of one node, so that their clients see one server. Each thread defines
+// the same queries and updates, and then calls `start`.
 //
 // SAFETY: a command sees every update that a sibling made before it sent the reply that preceded the command.
 // Why:    the update is in this thread's port, and is counted in shared memory, before that reply is sent. A connection

@@ -1,8 +1,8 @@
 // The HTTP backend interface: the minimum that the server needs from an HTTP and WebSocket library.
 //
 // There are two implementations, uWebSockets.js (backends/uws.ts) and node:http with ws (backends/ws.ts), and
-// test/integration/server/backend-http.test.ts runs against both. Neither depends on eraft's protocol, which
-// listeners.ts supplies as BackendHandlers.
+// test/integration/server/backend-http.test.ts runs against both. Neither interprets requests: they pass them to the
+// BackendHandlers that listeners.ts supplies.
 
 import type { Holder } from '../../base/pool.js';
 import type { TlsContext } from '../../tls/tls.js';
@@ -23,8 +23,8 @@ export interface BackendOptions {
   /** The path that accepts WebSocket connections. */
   readonly webSocketPath: string;
   /**
-   * The limit on one WebSocket message (a "frame" in this file). A larger one closes the connection. The client sees
-   * close code 1009 (too big) with `ws`, and 1006 (abnormal closure) with `uws`.
+   * The limit on one WebSocket message. A larger one closes the connection. The client sees close code 1009
+   * (too big) with `ws`, and 1006 (abnormal closure) with `uws`.
    */
   readonly frameBytesMax: number;
   /**
@@ -118,8 +118,8 @@ export interface BackendResponse {
 }
 
 /**
- * One WebSocket connection. A "frame" is one whole WebSocket message. Every method is a no-op once the connection has
- * closed.
+ * One WebSocket connection. A "frame" is one whole WebSocket message, or one request of a received bundle. Every method
+ * is a no-op once the connection has closed.
  */
 export interface BackendSocket {
   /** The client's address. */
@@ -155,7 +155,7 @@ export interface BackendSocket {
 
 /** Receives the events of one WebSocket connection. */
 export interface ConnectionEvents {
-  /** Delivers a message. `bytes` is valid only during the call. `FrameInbox` explains `isTruncated`. */
+  /** Delivers a frame. `bytes` is valid only during the call. `FrameInbox` explains `isTruncated`. */
   onFrame(bytes: Uint8Array, isBinary: boolean, isTruncated?: boolean): void;
   /** Called when the send buffer has shrunk. */
   onDrain(): void;

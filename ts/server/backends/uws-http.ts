@@ -189,10 +189,10 @@ export class UwsBackendResponse implements BackendResponse {
     this.#finish();
   }
 
-  #sendLast(status: number, headers: ResponseHeaders, text?: string | number): void {
+  #sendLast(status: number, headers: ResponseHeaders, bodyOrLength?: string | number): void {
     this.started = true;
     this.#isHandlerDone = true;
-    sendLastResponse(this.#native, statusLine(status), headers, text);
+    sendLastResponse(this.#native, statusLine(status), headers, bodyOrLength);
     setImmediate(() => this.destroy());
   }
 

@@ -23,22 +23,23 @@ export function shouldEndConnection(): boolean {
  * Sends a complete response that announces the end of the connection. The library considers it unfinished, and so
  * accepts no further request. The caller must close the connection in a later event-loop turn.
  *
- * @param text - A string is sent as the body, followed by CRLF. A number is sent as the Content-Length, without a body.
- * If undefined, neither is sent.
+ * @param bodyOrLength - A string is sent as the body, followed by CRLF. A number is sent as the Content-Length, without
+ *   a body. If undefined, neither is sent.
  */
 export function sendLastResponse(
   native: UwsResponse,
   status: string,
   headers: ResponseHeaders,
-  text: string | number | undefined,
+  bodyOrLength: string | number | undefined,
 ): void {
-  const length = typeof text === 'string' ? Buffer.byteLength(`${text}\r\n`) : text;
+  const length = typeof bodyOrLength === 'string' ? Buffer.byteLength(`${bodyOrLength}\r\n`) : bodyOrLength;
   const fields = Object.entries({
     ...headers,
     Connection: 'close',
     ...(length !== undefined && { 'Content-Length': length }),
   });
-  const lines = [status, ...fields.map((field) => field.join(': ')), '', ...(typeof text === 'string' ? [text] : [])];
+  const bodyLines = typeof bodyOrLength === 'string' ? [bodyOrLength] : [];
+  const lines = [status, ...fields.map((field) => field.join(': ')), '', ...bodyLines];
   // Pass the whole response as the status line. `writeStatus` prepends "HTTP/1.1 " and appends the final CRLF.
   native.cork(() => native.writeStatus(lines.join('\r\n')));
 }

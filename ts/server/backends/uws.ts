@@ -4,7 +4,7 @@
 // - A message's bytes are valid only during its callback, so they are copied if they are needed later.
 // - Data sent during a drain event is never reported as drained, so the event is delivered asynchronously.
 // - `send` returns 2 if it dropped the message, in which case the connection is closed.
-// - A socket cannot be paused, so frames are queued instead, and the connection is closed if the queue overflows.
+// - A WebSocket cannot be paused, so frames are queued instead, and the connection is closed if the queue overflows.
 // - By default two listeners can share a port, so LISTEN_EXCLUSIVELY is set, except on a listener thread.
 // - A WebSocket is reported as closed while data is still buffered, so a shutdown first waits for the answer to a ping.
 // - An app's certificate cannot change, so a new app takes over the port while the old one keeps its connections.

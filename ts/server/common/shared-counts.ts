@@ -11,10 +11,10 @@ const NAMES = [
   'webSockets',
   'redisConnections',
   'redisSubscriptions',
-  /** The subscriptions and queries for which a thread follows the published messages. */
+  /** The unreleased calls of `RedisChangeFeed.retain` on the feeds of published messages. */
   'redisFeedUsers',
   'redisLastClientId',
-  /** Orders the events of different threads. */
+  /** A sequence number that orders blocked clients, and changes of `notify-keyspace-events`, across the threads. */
   'redisLastTicket',
   /** The last reading of the `ArrivalClock`. */
   'redisArrivalClockUs',

@@ -1,4 +1,4 @@
-// /v1/snapshot: POST compacts this node's log, and GET streams a backup (docs/internals/snapshot-format.md).
+// /v1/snapshot: POST starts to compact this node's log, and GET streams a backup (docs/internals/snapshot-format.md).
 
 import { type Exchange, type HttpContext, requestTimeoutMs, sendHeadersOnly } from './exchange.js';
 import { Query, rejectParameters } from './parse.js';

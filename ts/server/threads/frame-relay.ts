@@ -11,7 +11,7 @@ import { DEFAULT_SERVER_LIMITS } from '../limits.js';
 import { END_OF_CONNECTION, type ListenerThreadData, type RaftThreadMethods, SEND_CAPACITIES } from './protocol.js';
 
 /** The limit on unread messages: two for each socket that a server allows by default, to open and to make a call. */
-const UNREAD_MESSAGES_MAX = 2 * DEFAULT_SERVER_LIMITS.socketsMax;
+const BACKLOG_MESSAGES_MAX = 2 * DEFAULT_SERVER_LIMITS.socketsMax;
 
 interface Connection {
   readonly id: number;
@@ -45,7 +45,7 @@ export class FrameRelay {
   get isBacklogged(): boolean {
     const { bytesInFlightTotalMax, redisBytesTotalMax } = this.#data.limits;
     const { unreadBytes, unreadMessages } = this.#link;
-    return unreadBytes >= bytesInFlightTotalMax + redisBytesTotalMax || unreadMessages >= UNREAD_MESSAGES_MAX;
+    return unreadBytes >= bytesInFlightTotalMax + redisBytesTotalMax || unreadMessages >= BACKLOG_MESSAGES_MAX;
   }
 
   send(frame: Uint8Array, requester: Requester): void {

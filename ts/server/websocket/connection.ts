@@ -4,7 +4,8 @@
 // States: `new` until the hello frame arrives, `handshaking` until the service has responded to it, then `open`,
 // `closing` once the close frame is sent, and `closed`.
 //
-// Every accepted frame gets exactly one response unless the connection closes. No frame is dropped silently.
+// Every request gets exactly one response, unless the connection closes or is about to close because its credentials
+// were revoked. A frame that cancels a watch has no response of its own.
 
 import { BACKUP_FRAME_RULES } from '../../backup/service/frame-rules.js';
 import type { Timer } from '../../base/clock.js';
