@@ -196,6 +196,16 @@ test('a placement command for an outdated configuration is ignored', async () =>
   assert.equal(replicaOn(sim, leader, 2)?.confIndex, after);
 });
 
+test('a command to transfer leadership to a node without a replica is ignored', async () => {
+  await using sim = await Simulation.start({ seed: 925 });
+  const [leader, other, removedNode] = await createTwoShards(sim);
+  await requestPlacement(sim, leader, { type: 'move', shard: 2, nodes: [leader, other] });
+  await runForAsync(sim, 1_000);
+  sim.node(leader).multiRaft?.sendPlacementCommand({ type: 'transferLeadership', group: 2, node: removedNode });
+  await runForAsync(sim, 20);
+  assert.equal(replicaOn(sim, leader, 2)?.role, 'leader');
+});
+
 test('a removed leader that loses power before it deletes its replica tombstones the replica after the restart', async () => {
   await using sim = await Simulation.start({ seed: 926 });
   // The removed leader crashes before it deletes its replica. After the restart, it must write the tombstone.

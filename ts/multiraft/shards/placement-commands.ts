@@ -33,9 +33,7 @@ export class PlacementCommandHandler {
     if (replica?.role !== 'leader') return false;
     let isUpToDate = true;
     if (command.type === 'split') isUpToDate = this.#split(replica, command);
-    // A follower that is recovering from a snapshot would start over under another leader.
-    else if (command.type === 'transferLeadership' && !replica.hasRecoveringFollower)
-      replica.transferLeadership(replicaOnNode(replica.conf, command.node));
+    else if (command.type === 'transferLeadership') isUpToDate = this.#transferLeadership(replica, command.node);
     else if (command.type === 'place') isUpToDate = this.#moveReplicas(replica, command);
     else if (command.type === 'replicaLost') this.#removeLostReplica(replica, command.replica);
     // Have the event loop process the replica, so that the command takes effect.
@@ -47,6 +45,15 @@ export class PlacementCommandHandler {
   #split(replica: Replica, command: ControlMessage & { type: 'split' }): boolean {
     if (this.#options.shardMap.find(command.id) !== undefined || !this.#hasExpectedEnd(command)) return false;
     replica.split(fromLatin1(command.key), command.id, command.origin, command.firstSplitKey);
+    return true;
+  }
+
+  /** Returns false if the shard has no replica on the node, which may have left since the command was planned. */
+  #transferLeadership(replica: Replica, node: number): boolean {
+    const transferee = replicaOnNode(replica.conf, node);
+    if (transferee === 0) return false;
+    // A follower that is recovering from a snapshot would start over under another leader.
+    if (!replica.hasRecoveringFollower) replica.transferLeadership(transferee);
     return true;
   }
 
