@@ -21,7 +21,7 @@ const PENDING_JOBS_MAX = 100;
 const JOB_TIMEOUT_MS = 180_000;
 const POLL_MS = 100;
 /** The timeouts of docs/how-to/develop/job-queues.md. */
-const FAILOVER_OPTIONS = { socketTimeout: 20_000, sentinelCommandTimeout: 1_000, maxRetriesPerRequest: null };
+const FAILOVER_OPTIONS = { socketTimeout: 30_000, sentinelCommandTimeout: 1_000, maxRetriesPerRequest: null };
 /** Recovers a stalled job within seconds, and never gives it up. */
 const WORKER_OPTIONS = { lockDuration: 10_000, stalledInterval: 2_000, maxStalledCount: 1_000, runRetryDelay: 500 };
 

@@ -78,7 +78,9 @@ export class Resources {
       this.#report.judgeGrowth(name, drift.hasDrifted, text);
     }
     const fdCounts = this.#samples.map(({ fdCount }) => fdCount);
-    const [first, last] = [median(fdCounts.slice(0, POINTS_MIN)), median(fdCounts.slice(-POINTS_MIN))];
+    // The first and the last samples must be different ones, also in a short run.
+    const count = Math.min(POINTS_MIN, Math.floor(fdCounts.length / 2));
+    const [first, last] = [median(fdCounts.slice(0, count)), median(fdCounts.slice(-count))];
     this.#report.judgeGrowth('file descriptors', last > first + FD_GROWTH_MAX, `from ${first} to ${last}`);
   }
 }
