@@ -85,8 +85,10 @@ test('invalid usage exits with 2, explains the error and prints nothing on stand
     ['bench', 'delete'],
     ['bench', 'put', '--keys', '100000', '--key-size', '3'],
     ['cluster', '--client-port-base', '70000'],
-    // Overlaps the range of client ports.
+    // Each pair of port ranges overlaps once.
     ['cluster', '--peer-port-base', '2461'],
+    ['cluster', '--redis-port-base', '2461'],
+    ['cluster', '--peer-port-base', '7000', '--redis-port-base', '7002'],
     ['cluster', '--log-level', 'loud'],
     ['cluster', '--nodes', '0'],
     // The number of replicas must be odd.

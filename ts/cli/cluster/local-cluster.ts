@@ -141,9 +141,9 @@ function memoryBytesPerNode(totalBytes: number | undefined, nodeCount: number): 
   return Math.floor(totalBytes / nodeCount);
 }
 
-/** @throws UsageError if the count differs from that of the existing cluster, or if client and peer ports overlap. */
+/** @throws UsageError if the count differs from that of the existing cluster, or if the port ranges would overlap. */
 function resolveNodeCount(options: LocalClusterOptions, existingCount: number | undefined): number {
-  const { dataDir, clientPortBase, peerPortBase, nodes = existingCount ?? NODES_DEFAULT } = options;
+  const { dataDir, nodes = existingCount ?? NODES_DEFAULT } = options;
   if (existingCount !== undefined && existingCount !== nodes) {
     throw new UsageError(
       `cannot start ${formatCount(nodes, 'node')}`,
@@ -151,14 +151,24 @@ function resolveNodeCount(options: LocalClusterOptions, existingCount: number | 
       'omit --nodes, or specify an empty directory with --dir',
     );
   }
-  if (clientPortBase !== 0 && peerPortBase !== 0 && Math.abs(clientPortBase - peerPortBase) < nodes) {
+  checkPortRanges(options, nodes);
+  return nodes;
+}
+
+/** A base port of 0 lets the operating system choose the ports, so its range overlaps no other. */
+function checkPortRanges({ clientPortBase, peerPortBase, redisPortBase }: LocalClusterOptions, nodes: number): void {
+  for (const [names, first, second] of [
+    ['client and peer', clientPortBase, peerPortBase],
+    ['client and Redis', clientPortBase, redisPortBase],
+    ['peer and Redis', peerPortBase, redisPortBase],
+  ] as const) {
+    if (!first || !second || Math.abs(first - second) >= nodes) continue;
     throw new UsageError(
-      'the client and peer port ranges overlap',
+      `the ${names} port ranges overlap`,
       `each range has ${nodes} consecutive ports`,
       `choose base ports that are at least ${nodes} apart`,
     );
   }
-  return nodes;
 }
 
 /** Polls until a leader is known, and prints a notice if that takes long. Returns undefined if cancelled. */
