@@ -24,8 +24,8 @@ import { ReadLeaseOption } from './admin/read-lease-option.js';
 import { UserHandler } from './auth/user-handler.js';
 import { UserStore } from './auth/user-store.js';
 import { clusterKindOf } from './bootstrap-id.js';
-import { SnapshotCoordinator } from './cross-shard-snapshot/coordinator.js';
 import { CrossShardSnapshotHandler } from './cross-shard-snapshot/handler.js';
+import { SnapshotInitiator } from './cross-shard-snapshot/initiator.js';
 import { SnapshotParticipant } from './cross-shard-snapshot/participant.js';
 import { ClusterEvents } from './events/cluster-events.js';
 import type { RecordEvent } from './events/event.js';
@@ -173,8 +173,8 @@ function createDataPath({ deps, settings, common, pools }: Base, { client, forwa
   const scanDeps = { cluster, stateMachine, clock, client, forwarder, dispatcher };
   const scans = new ScanHandler(scanDeps, readSnapshotsMax, readSnapshotIdleMs);
   const participant = new SnapshotParticipant({ replicas, client, stateMachine, clock, turns });
-  const coordinator = new SnapshotCoordinator({ cluster, client, participant, clock, random });
-  const snapshotDeps = { ...common, coordinator, participant, forwarder, readSnapshotsMax, readSnapshotIdleMs };
+  const initiator = new SnapshotInitiator({ cluster, client, participant, clock, random });
+  const snapshotDeps = { ...common, initiator, participant, forwarder, readSnapshotsMax, readSnapshotIdleMs };
   const crossShardSnapshots = new CrossShardSnapshotHandler({ ...snapshotDeps, shards });
   return {
     shards,
@@ -183,7 +183,7 @@ function createDataPath({ deps, settings, common, pools }: Base, { client, forwa
     crossShardSnapshots,
     readSnapshots: scans.readSnapshots,
     snapshotParticipant: participant,
-    snapshotCoordinator: coordinator,
+    snapshotInitiator: initiator,
     localShards: new LocalShards({ cluster, shards, dispatcher, results, readExecutor, scans, crossShardSnapshots }),
     peerRequesters: new PeerRequesters({ network, turns, onCapacity: () => readExecutor.resume() }),
     cachedReads: new CachedReads({ cluster, stateMachine, counters }, shards),
@@ -194,7 +194,7 @@ function createDataPath({ deps, settings, common, pools }: Base, { client, forwa
 function createUsersAndFeatures(
   { deps, settings, common, recordEvent }: Base,
   { client, router, forwarder }: Routing,
-  { localShards, snapshotCoordinator: coordinator }: DataPath,
+  { localShards, snapshotInitiator: initiator }: DataPath,
 ) {
   const { features, snapshots } = deps;
   const { usersFile, incarnations } = deps.storage;
@@ -214,7 +214,7 @@ function createUsersAndFeatures(
     incarnations,
     userStore,
     snapshots,
-    coordinator,
+    initiator,
     leaderOrForward,
   };
   return { users, backups: features.createBackups(parts), controlTurnTask: features.createControlTurnTask(parts) };

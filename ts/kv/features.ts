@@ -7,7 +7,7 @@ import type { BackupOptions, BackupStatus } from '../proto/continuous-backup.js'
 import type { IncarnationStore } from '../storage/index.js';
 import type { FrameRules } from './auth/frame-permissions.js';
 import type { UserStore } from './auth/user-store.js';
-import type { SnapshotCoordinator } from './cross-shard-snapshot/coordinator.js';
+import type { SnapshotInitiator } from './cross-shard-snapshot/initiator.js';
 import type { InternalClient } from './internal-client.js';
 import type { NodeDeps } from './node-deps.js';
 import type { PendingRequest } from './pending-request.js';
@@ -37,7 +37,7 @@ export interface ServiceParts
   readonly userStore: UserStore;
   readonly snapshots: SnapshotProvider;
   /** Opens cross-shard snapshots, whereas `snapshots` reads the state of one replica. */
-  readonly coordinator: SnapshotCoordinator;
+  readonly initiator: SnapshotInitiator;
   /** Returns the local replica if it leads the request's group. Otherwise it has forwarded or rejected the request. */
   readonly leaderOrForward: (frame: Uint8Array, pending: PendingRequest) => ReplicaHandle | undefined;
 }

@@ -1,4 +1,4 @@
-// Codecs for cross-shard snapshots. A client opens one on any node, which becomes its coordinator and has each shard's
+// Codecs for cross-shard snapshots. A client opens one on any node, which becomes its initiator and has each shard's
 // leader pin a RocksDB snapshot (see ts/kv/cross-shard-snapshot).
 //
 // Requests and replies are JSON. Keys are Latin-1 strings.
@@ -36,11 +36,11 @@ export interface ShardLock extends KeyRange<string> {
   /** The lock's unique id, as a Latin-1 string. */
   readonly name: string;
   readonly group: number;
-  /** The group that executes the transaction. It is unrelated to the node that coordinates the snapshot. */
+  /** The group that executes the transaction. */
   readonly coordinator: number;
 }
 
-/** A step that a snapshot's coordinator sends to the leaders of its groups. */
+/** A step that a snapshot's initiator sends to the leaders of its groups. */
 export type SnapshotStep =
   /** Pauses the writes of `groups`, and takes their RocksDB snapshots. `shards` are those whose keys will be read. */
   | {
@@ -64,8 +64,8 @@ export type SnapshotStep =
 export interface StepReply {
   /** The responding node. */
   readonly node: number;
-  /** The number of nodes that recently coordinated snapshots on that node. */
-  readonly activeCoordinators: number;
+  /** The number of nodes that recently initiated snapshots on that node. */
+  readonly snapshotInitiators: number;
   /** For a probe: the shard's key range. Empty if the group holds only cluster metadata. */
   readonly shards: readonly PinnedShard[];
   /** For a probe or pin: the locks on the keys of the shards. */
@@ -111,7 +111,7 @@ const isLock = hasFields({
 });
 const isStepReply = hasFields({
   node: isNonNegativeInteger,
-  activeCoordinators: isNonNegativeInteger,
+  snapshotInitiators: isNonNegativeInteger,
   shards: isShardList,
   locks: isListOf(isLock),
   chunk: isOptional(isString),
@@ -162,10 +162,10 @@ export function decodeCrossShardSnapshot(body: Uint8Array): CrossShardSnapshot {
 export function decodeStepReply(body: Uint8Array): StepReply {
   const reply = decodeJson(body, LIMITS.clientFrameBytesMax);
   if (!isStepReply(reply)) throw malformed('invalid reply to a cross-shard snapshot step');
-  const { node, activeCoordinators, shards, locks, chunk } = reply as StepReply;
+  const { node, snapshotInitiators, shards, locks, chunk } = reply as StepReply;
   return {
     node,
-    activeCoordinators,
+    snapshotInitiators,
     shards: shards.map(sanitizeShard),
     locks: locks.map(sanitizeLock),
     ...(chunk !== undefined && { chunk }),

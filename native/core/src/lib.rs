@@ -11,8 +11,9 @@
 //! ├── sys       a file system abstraction for fault injection
 //! └── panics    converts panics to errors
 //! ```
-//! Each module imports only the modules listed below it. Redis commands and Lua scripts are in
-//! `native/redis`, and the fuzzers in `native/fuzz`.
+//! Each module imports only the modules listed below it, and the helpers in `bytes` and
+//! `generated`. Redis commands and Lua scripts are in `native/redis`, and the fuzzers in
+//! `native/fuzz`.
 
 mod bytes;
 pub mod command;

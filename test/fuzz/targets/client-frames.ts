@@ -176,7 +176,7 @@ export const CLIENT_FRAMES: Target = {
   'cross-shard-snapshot-step-reply': {
     ...jsonInTable(decodeStepReply, {
       node: 1,
-      activeCoordinators: 1,
+      snapshotInitiators: 1,
       shards: [{ group: 2, node: 1, first: '', end: '61' }],
       locks: [{ name: '0102', group: 2, coordinator: 3, first: '61', end: '62' }],
       chunk: 'AAAA',

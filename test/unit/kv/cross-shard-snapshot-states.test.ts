@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
-import * as coordinator from '../../../ts/kv/cross-shard-snapshot/coordinator-state.js';
+import * as initiator from '../../../ts/kv/cross-shard-snapshot/initiator-state.js';
 import * as participant from '../../../ts/kv/cross-shard-snapshot/participant-state.js';
 import type { SnapshotPlan } from '../../../ts/kv/cross-shard-snapshot/plan.js';
 import type { PinnedShard, SnapshotStep, StepReply } from '../../../ts/proto/cross-shard-snapshot.js';
@@ -32,9 +32,9 @@ const single = planOf([left], [1]);
 const plan = planOf([left, right], [1, 2]);
 const extended = planOf([left, right], [1, 2, 3]);
 
-const completed = (...replies: Partial<StepReply>[]): coordinator.CoordinatorEvent => ({
+const completed = (...replies: Partial<StepReply>[]): initiator.InitiatorEvent => ({
   type: 'completed',
-  replies: replies.map((reply, i) => ({ node: i + 1, activeCoordinators: 0, shards: [], locks: [], ...reply })),
+  replies: replies.map((reply, i) => ({ node: i + 1, snapshotInitiators: 0, shards: [], locks: [], ...reply })),
 });
 const probe = (...groups: number[]) => ({ type: 'probe', groups }) as const;
 const send = (node: number, step: SnapshotStep) => ({ type: 'send', node, step }) as const;
@@ -51,12 +51,7 @@ const probingLate = { phase: 'probingLateCoordinators', plan, locks, groups: [30
 const pinningLate = { phase: 'pinningLateCoordinators', plan: extended, locks } as const;
 const validating = { phase: 'validating', plan: extended } as const;
 
-const COORDINATOR: [
-  string,
-  coordinator.ActiveState,
-  coordinator.CoordinatorEvent,
-  coordinator.CoordinatorTransition,
-][] = [
+const INITIATOR: [string, initiator.ActiveState, initiator.InitiatorEvent, initiator.InitiatorTransition][] = [
   [
     'only a lock on keys that are read adds its coordinator',
     probing,
@@ -92,14 +87,14 @@ const COORDINATOR: [
   [
     'the coordinator of a new lock is probed',
     pinning,
-    completed({ locks: [lock, unreadLock] }, { activeCoordinators: 2 }),
-    [probingLate, { type: 'setCoordinatorCount', count: 2 }, probe(30)],
+    completed({ locks: [lock, unreadLock] }, { snapshotInitiators: 2 }),
+    [probingLate, { type: 'setInitiatorCount', count: 2 }, probe(30)],
   ],
   [
     'a pinned coordinator is not probed again',
     { ...pinning, plan: extended },
     completed({ locks }, {}, {}),
-    [{ ...probingLate, plan: extended, groups: [] }, { type: 'setCoordinatorCount', count: 1 }, probe()],
+    [{ ...probingLate, plan: extended, groups: [] }, { type: 'setInitiatorCount', count: 1 }, probe()],
   ],
   [
     'the coordinator is pinned before any validation',
@@ -138,13 +133,13 @@ function comparable(transition: unknown): unknown {
   return JSON.parse(JSON.stringify(transition, replace));
 }
 
-for (const [name, state, event, expected] of COORDINATOR)
-  test(`coordinator, ${state.phase}: ${name}`, () =>
-    assert.deepEqual(comparable(coordinator.transition(id, state, event)), comparable(expected)));
+for (const [name, state, event, expected] of INITIATOR)
+  test(`initiator, ${state.phase}: ${name}`, () =>
+    assert.deepEqual(comparable(initiator.transition(id, state, event)), comparable(expected)));
 
 test('an attempt starts with probes, and a barrier with one pin step per node', () => {
-  assert.deepEqual(coordinator.startProbing(scope, [10, 20]), [probing, probe(10, 20)]);
-  assert.deepEqual(coordinator.startPinning(id, plan), [
+  assert.deepEqual(initiator.startProbing(scope, [10, 20]), [probing, probe(10, 20)]);
+  assert.deepEqual(initiator.startPinning(id, plan), [
     pinning,
     send(1, { type: 'pin', id, groups: [10], shards: [left] }),
     send(2, { type: 'pin', id, groups: [20], shards: [right] }),

@@ -2,7 +2,7 @@ import { NO_BYTES } from '../../base/bytes.js';
 import { sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { ALL_KEYS } from '../../base/key-range.js';
-import type { OnWaitingFor } from '../../kv/cross-shard-snapshot/coordinator.js';
+import type { OnWaitingFor } from '../../kv/cross-shard-snapshot/initiator.js';
 import type { ServiceParts } from '../../kv/features.js';
 import type { NodeDeps } from '../../kv/node-deps.js';
 import { LINEARIZABLE_PROBE, type ProbeMode, revisionProbeFrame } from '../../kv/revision-probe.js';
@@ -33,7 +33,7 @@ const PEER_RETRY_TIMEOUT_MS = 4_000;
 const WHOLE_STORE = { ranges: [{ first: '', end: '' }] };
 
 type BackupSourceDeps = NodeDeps<'cluster' | 'stateMachine' | 'clock' | 'wallClocks' | 'random'> &
-  Pick<ServiceParts, 'client' | 'userStore' | 'snapshots' | 'coordinator' | 'incarnations'>;
+  Pick<ServiceParts, 'client' | 'userStore' | 'snapshots' | 'initiator' | 'incarnations'>;
 
 /**
  * Produces the bytes of a backup: the concatenated Raft snapshots of all shards. Until the store is first split, the
@@ -43,7 +43,7 @@ type BackupSourceDeps = NodeDeps<'cluster' | 'stateMachine' | 'clock' | 'wallClo
  * SAFETY: a backup contains each key once, and every write that was acknowledged before the backup was requested.
  * Claim:   a backup is a point-in-time copy of the store, on any node, even while shards split, move or change leaders.
  * Why:     a split store is read from a cross-shard snapshot of all keys and of the meta group
- *          (cross-shard-snapshot/coordinator-state.ts). For an unsplit store, a linearizable scan returns the revision
+ *          (cross-shard-snapshot/initiator-state.ts). For an unsplit store, a linearizable scan returns the revision
  *          that the leader has applied. The snapshot starts once the local replica has applied that revision, and is
  *          accepted as the whole backup only if its header shows that it has all keys.
  * Limit:   while the meta group has no leader, the users and idempotency keys come from this node's replica. Their
@@ -78,7 +78,7 @@ export class BackupSource {
     const { metaReplica } = this.#deps.cluster;
     // The shards can be backed up while the meta group has no leader (0).
     const metaGroupIfAvailable = (): number[] => (metaReplica.leader === 0 ? [] : [META_GROUP]);
-    const snapshot = await this.#deps.coordinator.acquire(WHOLE_STORE, shouldRetry, onShard, metaGroupIfAvailable);
+    const snapshot = await this.#deps.initiator.acquire(WHOLE_STORE, shouldRetry, onShard, metaGroupIfAvailable);
     const { id } = snapshot;
     const timeMs = this.#timeAfterNow();
     const content = this.#fileContent(timeMs);
@@ -96,7 +96,7 @@ export class BackupSource {
         yield* this.#streamWithRetry(() => streamPinned(group, node), mayRetryShard);
       }
     } finally {
-      this.#deps.coordinator.release(id);
+      this.#deps.initiator.release(id);
     }
   }
 
@@ -131,13 +131,13 @@ export class BackupSource {
 
   async #pinAllGroups(shouldRetry: () => boolean, onShard: OnWaitingFor): Promise<PinnedGroups> {
     let startedAtMs = 0;
-    // The coordinator calls this before each attempt, and pins the returned groups in addition to the shards.
+    // The initiator calls this before each attempt, and pins the returned groups in addition to the shards.
     const beforeAttempt = (): number[] => {
       startedAtMs = Math.floor(this.#deps.wallClocks.now().earliest);
       return [META_GROUP];
     };
-    const { coordinator } = this.#deps;
-    const { id, shards, nodeByGroup } = await coordinator.acquire(WHOLE_STORE, shouldRetry, onShard, beforeAttempt);
+    const { initiator } = this.#deps;
+    const { id, shards, nodeByGroup } = await initiator.acquire(WHOLE_STORE, shouldRetry, onShard, beforeAttempt);
     let isReleased = false;
     const mayRetry = (error: EraftError): boolean => error.code === 'ERAFT_OVERLOADED' && !isReleased && shouldRetry();
     return {
@@ -148,7 +148,7 @@ export class BackupSource {
         this.#streamWithRetry(() => this.#streamPinned(id, group, nodeByGroup.get(group) ?? 0, content), mayRetry),
       release() {
         // Other callers may share the snapshot, so it must be released only once.
-        if (!isReleased) coordinator.release(id);
+        if (!isReleased) initiator.release(id);
         isReleased = true;
       },
     };

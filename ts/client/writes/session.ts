@@ -30,7 +30,7 @@ type CurrentSession =
 
 /**
  * A batch that has been assigned a sequence number in a session. Its bytes do not change while any transmitted copy may
- * still reach the log. Its state changes only through the `mark` methods.
+ * still reach the log. `state` changes only through the `mark` methods.
  */
 export class SessionBatch implements ResponseHandler, WriteLocation {
   readonly responseKind = FRAME.writeReply;

@@ -1,4 +1,4 @@
-// Handles requests for cross-shard snapshots (see coordinator.ts), and tracks the snapshots that clients hold. Clients
+// Handles requests for cross-shard snapshots (see initiator.ts), and tracks the snapshots that clients hold. Clients
 // take no part in the snapshot protocol itself, so a slow client cannot block writes.
 
 import type { Clock } from '../../base/clock.js';
@@ -21,7 +21,7 @@ import { holderOf, type Requester } from '../requester.js';
 import type { Forwarder } from '../routing/forwarder.js';
 import { PeerRequester } from '../routing/peer-requesters.js';
 import type { LocalShard } from '../shard.js';
-import type { SnapshotCoordinator } from './coordinator.js';
+import type { SnapshotInitiator } from './initiator.js';
 import type { SnapshotParticipant } from './participant.js';
 import type { SnapshotScope } from './plan.js';
 
@@ -44,7 +44,7 @@ interface ClientRef {
 
 interface CrossShardSnapshotHandlerDeps {
   readonly cluster: ClusterView;
-  readonly coordinator: SnapshotCoordinator;
+  readonly initiator: SnapshotInitiator;
   readonly participant: SnapshotParticipant;
   readonly forwarder: Forwarder;
   readonly shards: ReadonlyMap<number, LocalShard>;
@@ -65,7 +65,7 @@ export class CrossShardSnapshotHandler {
 
   /**
    * Handles a client's request to open or close a snapshot, or a step of the snapshot protocol from the node that
-   * coordinates it.
+   * initiated it.
    */
   handle(request: CrossShardSnapshotRequest, pending: PendingRequest): void {
     const node = pending.requester instanceof PeerRequester ? pending.requester.sink.node : undefined;
@@ -105,7 +105,7 @@ export class CrossShardSnapshotHandler {
     };
     try {
       const isWanted = (): boolean => !pending.releaseIfAbandoned();
-      const { id, shards } = await this.#deps.coordinator.acquire(scope, isWanted, onWaitingFor);
+      const { id, shards } = await this.#deps.initiator.acquire(scope, isWanted, onWaitingFor);
       ref.snapshot = { id, expiresAt: this.#deps.clock.now() + SHORT_IDLE_TIMEOUT_MS };
       // The first check counted all snapshots that were being created as one, because they might be shared. Check
       // again, now that this snapshot has its id.
@@ -149,12 +149,12 @@ export class CrossShardSnapshotHandler {
    */
   tryHandleRead(frame: Uint8Array, pending: PendingRequest): boolean {
     if (this.#clientRefs.size === 0 && this.#deps.participant.isEmpty) return false;
-    const { cluster, coordinator, participant } = this.#deps;
+    const { cluster, initiator, participant } = this.#deps;
     const body = frameBody(frame);
     const readSummary = pending.kind === FRAME.read ? decodeReadSummary(body) : null;
     const id = pending.kind === FRAME.scan ? snapshotIdOfScan(body) : readSummary?.snapshotId;
     if (id === undefined) return false;
-    const node = coordinator.nodeOf(id, pending.group) ?? (participant.has(id) ? cluster.nodeId : undefined);
+    const node = initiator.nodeOf(id, pending.group) ?? (participant.has(id) ? cluster.nodeId : undefined);
     if (node === undefined) return false;
     for (const ref of this.#refsOf(pending.requester, id)) {
       const idleMs = ref.isShortLived ? SHORT_IDLE_TIMEOUT_MS : this.#deps.readSnapshotIdleMs;
@@ -184,12 +184,12 @@ export class CrossShardSnapshotHandler {
   tick(now: number): void {
     for (const ref of this.#clientRefs)
       if (ref.snapshot !== undefined && (!ref.requester.alive || now > ref.snapshot.expiresAt)) this.#release(ref);
-    this.#deps.coordinator.tick(now);
+    this.#deps.initiator.tick(now);
     this.#deps.participant.tick(now);
   }
 
   close(error: EraftError): void {
-    this.#deps.coordinator.close(error);
+    this.#deps.initiator.close(error);
     this.#deps.participant.close(error);
   }
 
@@ -199,7 +199,7 @@ export class CrossShardSnapshotHandler {
 
   #release(ref: ClientRef | undefined): void {
     if (ref === undefined || !this.#clientRefs.delete(ref)) return;
-    if (ref.snapshot !== undefined) this.#deps.coordinator.release(ref.snapshot.id);
+    if (ref.snapshot !== undefined) this.#deps.initiator.release(ref.snapshot.id);
   }
 }
 

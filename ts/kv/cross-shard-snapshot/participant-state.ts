@@ -1,5 +1,5 @@
 // The phases of one cross-shard snapshot on a node that leads some of its groups. This state machine does no I/O;
-// participant.ts performs its effects. See coordinator-state.ts for the whole protocol and its safety argument.
+// participant.ts performs its effects. See initiator-state.ts for the whole protocol and its safety argument.
 import type { PinnedShard } from '../../proto/cross-shard-snapshot.js';
 
 export type ParticipantState = Readonly<
@@ -24,7 +24,7 @@ export type ParticipantEffect = Readonly<
   | { type: 'pause'; groups: readonly number[]; shards: readonly PinnedShard[] }
   | { type: 'pin'; group: number; shard: PinnedShard | undefined }
   | { type: 'startBarrierTimer' | 'resume' | 'confirmLeadership' | 'renew' | 'unpin' }
-  /** Fails the step. The coordinator then drops the snapshot. */
+  /** Fails the step. The initiator then drops the snapshot. */
   | { type: 'reject'; reason: string }
 >;
 

@@ -22,19 +22,19 @@ import {
 } from './participant-state.js';
 
 /**
- * A snapshot that is not validated this long after its pin step is dropped, because its coordinator may have failed.
+ * A snapshot that is not validated this long after its pin step is dropped, because its initiator may have failed.
  */
 export const BARRIER_TIMEOUT_MS = 1_500;
 const OVERLOAD_RETRY_MS = 10;
-/** Pinned read snapshots are dropped if their coordinator does not renew them for this long. */
+/** Pinned read snapshots are dropped if their initiator does not renew them for this long. */
 export const PIN_TIMEOUT_MS = 60_000;
-/** The limit on the cross-shard snapshots that are open on this node, from all coordinators together. */
+/** The limit on the cross-shard snapshots that are open on this node, from all initiators together. */
 const SNAPSHOTS_MAX = 4_096;
 /** A lock's range is widened to bounds of this length, so that a reply with thousands of locks fits in a frame. */
 const LOCK_BOUND_BYTES_MAX = 64;
 
-/** A node counts as an active coordinator for this long after it last started a snapshot. */
-const COORDINATOR_ACTIVE_MS = 3 * BARRIER_TIMEOUT_MS;
+/** A node counts as an active initiator for this long after it last started a snapshot. */
+const INITIATOR_ACTIVE_MS = 3 * BARRIER_TIMEOUT_MS;
 
 /** A linearizable read of no keys, which only confirms leadership. */
 const EMPTY_READ_FRAME = new ReadKeyBuffer().encodeFrame(CONSISTENCY.linearizable, /* flags */ 0, /* minRevision */ 0);
@@ -78,8 +78,8 @@ export class SnapshotParticipant {
   /** The snapshots in the phases `paused` and `pinned`, by id. */
   readonly #snapshots = new Map<number, LocalSnapshot>();
   readonly #waits = new Set<ApplyWait>();
-  /** The time at which each coordinator last started a snapshot on this node. */
-  readonly #coordinatorSeenAt = new Map<number, number>();
+  /** The time at which each initiator last started a snapshot on this node. */
+  readonly #initiatorSeenAt = new Map<number, number>();
 
   constructor(deps: SnapshotParticipantDeps) {
     this.#deps = deps;
@@ -121,7 +121,7 @@ export class SnapshotParticipant {
   /**
    * Runs one step of the snapshot protocol.
    *
-   * @param sender - The node that coordinates the snapshot.
+   * @param sender - The snapshot's initiator.
    * @throws EraftError (rejects) if the step fails, for example because a shard has split or changed its leader.
    */
   async runStep(step: SnapshotStep, sender: number): Promise<StepReply> {
@@ -129,7 +129,7 @@ export class SnapshotParticipant {
     const snapshot = this.#snapshots.get(id) ?? newSnapshot(id, this.#deps.clock.now());
     switch (step.type) {
       case 'pin':
-        this.#coordinatorSeenAt.set(sender, this.#deps.clock.now());
+        this.#initiatorSeenAt.set(sender, this.#deps.clock.now());
         for (const group of step.groups) this.#requireLeadership(group);
         this.#assertCapacity(id);
         break;
@@ -157,7 +157,7 @@ export class SnapshotParticipant {
 
   #reply(fields: Partial<StepReply>): StepReply {
     const node = this.#deps.replicas.nodeId;
-    return { node, activeCoordinators: this.#coordinatorSeenAt.size, shards: [], locks: [], ...fields };
+    return { node, snapshotInitiators: this.#initiatorSeenAt.size, shards: [], locks: [], ...fields };
   }
 
   /**
@@ -272,8 +272,8 @@ export class SnapshotParticipant {
   tick(now: number): void {
     for (const snapshot of this.#snapshots.values())
       if (now - snapshot.renewedAt > PIN_TIMEOUT_MS) this.#onTimeout(snapshot);
-    for (const [node, seenAt] of this.#coordinatorSeenAt)
-      if (now - seenAt > COORDINATOR_ACTIVE_MS) this.#coordinatorSeenAt.delete(node);
+    for (const [node, seenAt] of this.#initiatorSeenAt)
+      if (now - seenAt > INITIATOR_ACTIVE_MS) this.#initiatorSeenAt.delete(node);
     if (this.#waits.size > 0) this.#deps.turns.requestControlTurn();
   }
 

@@ -1,6 +1,6 @@
 // The HTTP backend on uWebSockets.js. The library's pitfalls and their workarounds:
 // - A pending request without an onAborted handler crashes the process, so that handler is set first.
-// - Using a response or socket after it has ended throws, so `#isUnwritable` or `#ws` is checked before every use.
+// - Using a response or socket after it has ended throws, so uws-http.ts and uws-connection.ts check before each use.
 // - A message's bytes are valid only during its callback, so they are copied if they are needed later.
 // - Data sent during a drain event is never reported as drained, so the event is delivered asynchronously.
 // - `send` returns 2 if it dropped the message, in which case the connection is closed.

@@ -301,7 +301,7 @@ test('a cross-shard snapshot is unaffected by later splits, moves and expiry, an
   await harness.runUntilDone(cluster.move(await nthShardId(harness, 4), [1, 2, 3]));
 });
 
-test('a cross-shard snapshot is released when its client closes, or its coordinator or a participating node crashes', async () => {
+test('a cross-shard snapshot is released when its client closes, or its initiator or a participating node crashes', async () => {
   await using harness = await openThreeShards(1919);
   const client = await harness.connect();
   await startScan(harness, client.as('utf8', 'utf8'));
@@ -310,7 +310,7 @@ test('a cross-shard snapshot is released when its client closes, or its coordina
   await harness.runUntil(() => countReadSnapshots(harness) === 0, 'all read snapshots to be released', 1_000);
   const readRemaining = await startScan(harness, localClientOn(harness, 1));
   await startScan(harness, localClientOn(harness, 3));
-  // A snapshot's coordinator is the node that takes it. Node 3 participates in one snapshot and coordinates the other.
+  // Node 3 participates in one snapshot and initiates the other.
   await harness.crash(3);
   await assert.rejects(readRemaining(), { code: 'ERAFT_SNAPSHOT_LOST' });
   harness.sim.run(PIN_TIMEOUT_MS + 1_000);

@@ -1,5 +1,5 @@
 // Cross-shard snapshots: point-in-time views of several shards, made of one RocksDB read snapshot per shard. Any node
-// can coordinate one, for its clients or for a backup. The coordinator runs these steps on the leaders of all shards:
+// can initiate one, for its clients or for a backup. The initiator runs these steps on the leaders of all shards:
 //
 // 1. Probe: check that the shard is available.
 // 2. Pin: pause all writes (the write barrier), and pin a read snapshot.
@@ -9,10 +9,19 @@
 // Steps 3 and 4 both run in the phase `validating`. No step waits for a transaction or aborts one, so a snapshot
 // takes a bounded number of round trips.
 //
-// This file is the state machine of one attempt, and does no I/O. coordinator.ts performs its effects, and
+// A single shard without locks needs no barrier, and is only pinned. Any other attempt ends after its probes, with
+// `needsBarrier`. The attempts that wait there continue as one, with `startPinning`, so that writes pause only once:
+//
+//   probing → probingCoordinators → pinningAlone → open
+//                      ↓                 ↓ locks found
+//                      └────────→ needsBarrier
+//
+//   pinning → probingLateCoordinators → pinningLateCoordinators → validating → open
+//
+// This file is the state machine of one attempt, and does no I/O. initiator.ts performs its effects, and
 // participant-state.ts is the other side. handler.ts tracks which client holds which snapshot.
 import { EraftError } from '../../base/errors.js';
-import { DEBUG_ASSERTIONS, invariant } from '../../base/invariant.js';
+import { invariant } from '../../base/invariant.js';
 import type { PinnedShard, ShardLock, SnapshotStep, StepReply } from '../../proto/cross-shard-snapshot.js';
 import {
   leadersOf,
@@ -25,8 +34,7 @@ import {
 } from './plan.js';
 
 /**
- * `groups` are the groups being probed, and `locks` the transaction locks to resolve. In the names of phases,
- * "coordinators" are the shards that coordinate the locks' transactions, not the node that coordinates the snapshot. A
+ * `groups` are the groups being probed, and `locks` the transaction locks to resolve. A transaction's
  * coordinator is *late* if its lock was found only by the pin step, after the first probes.
  */
 export type ActiveState = Readonly<
@@ -37,36 +45,35 @@ export type ActiveState = Readonly<
   | { phase: 'pinningLateCoordinators'; plan: SnapshotPlan; locks: readonly ShardLock[] }
 >;
 
-/** The attempts that end with `needsBarrier` are merged, and continue together with `startPinning`. */
 export type AttemptOutcome = Readonly<{ phase: 'open' | 'needsBarrier'; plan: SnapshotPlan }>;
 
 /** Either all effects of the last transition have completed, with these replies in order, or one has failed. */
-export type CoordinatorEvent = Readonly<
+export type InitiatorEvent = Readonly<
   { type: 'completed'; replies: readonly StepReply[] } | { type: 'failed'; error: unknown }
 >;
 
-export type CoordinatorEffect = Readonly<
+export type InitiatorEffect = Readonly<
   | { type: 'probe'; groups: readonly number[] }
   | { type: 'send'; node: number; step: SnapshotStep }
   /** Copies the lock's write set from the node `from` to the node `to`. */
   | { type: 'resolve'; lock: ShardLock; from: number; to: number }
   /** The pause of writes is ending, so the cooldown before the next one begins. */
   | { type: 'startCooldown' }
-  /** The number of nodes that have recently coordinated snapshots, by which the cooldown is multiplied. */
-  | { type: 'setCoordinatorCount'; count: number }
+  /** The number of nodes that have recently initiated snapshots, by which the cooldown is multiplied. */
+  | { type: 'setInitiatorCount'; count: number }
   | { type: 'drop'; nodes: readonly number[] }
 >;
 
-export type CoordinatorTransition = readonly [
+export type InitiatorTransition = readonly [
   state: ActiveState | AttemptOutcome | Readonly<{ phase: 'failed'; error: unknown }>,
-  ...effects: CoordinatorEffect[],
+  ...effects: InitiatorEffect[],
 ];
 
-export function startProbing(scope: SnapshotScope, groups: readonly number[]): CoordinatorTransition {
+export function startProbing(scope: SnapshotScope, groups: readonly number[]): InitiatorTransition {
   return [{ phase: 'probing', scope, groups }, probe(groups)];
 }
 
-export function startPinning(id: number, plan: SnapshotPlan): CoordinatorTransition {
+export function startPinning(id: number, plan: SnapshotPlan): InitiatorTransition {
   return [{ phase: 'pinning', plan }, ...pin(id, plan.nodeByGroup, plan.shards)];
 }
 
@@ -85,7 +92,7 @@ export function startPinning(id: number, plan: SnapshotPlan): CoordinatorTransit
 // Assumes: validation starts only after all groups are pinned. Clocks do not matter: a write barrier that times out
 //          early invalidates the snapshot.
 // Tested:  cross-shard-snapshots.test.ts and snapshots-beside-transactions.test.ts in test/sim/scenarios
-export function transition(id: number, state: ActiveState, event: CoordinatorEvent): CoordinatorTransition {
+export function transition(id: number, state: ActiveState, event: InitiatorEvent): InitiatorTransition {
   if (event.type === 'failed') return fail(state, event.error);
   const { replies } = event;
   switch (state.phase) {
@@ -103,10 +110,10 @@ export function transition(id: number, state: ActiveState, event: CoordinatorEve
     case 'pinning': {
       const locks = relevantLocks(state.plan, replies);
       const groups = missingCoordinators(state.plan, locks);
-      const count = Math.max(1, ...replies.map(({ activeCoordinators }) => activeCoordinators));
+      const count = Math.max(1, ...replies.map(({ snapshotInitiators }) => snapshotInitiators));
       return [
         { phase: 'probingLateCoordinators', plan: state.plan, locks, groups },
-        { type: 'setCoordinatorCount', count },
+        { type: 'setInitiatorCount', count },
         probe(groups),
       ];
     }
@@ -118,11 +125,6 @@ export function transition(id: number, state: ActiveState, event: CoordinatorEve
     }
     case 'pinningLateCoordinators': {
       const { plan, locks } = state;
-      if (DEBUG_ASSERTIONS)
-        invariant(
-          missingCoordinators(plan, locks).length === 0,
-          'validation starts only after the coordinator of every lock is pinned',
-        );
       return [{ phase: 'validating', plan }, { type: 'startCooldown' }, ...validate(id, plan), ...resolve(plan, locks)];
     }
     case 'validating':
@@ -137,13 +139,13 @@ export function transition(id: number, state: ActiveState, event: CoordinatorEve
 //          the shard from before its commit until its last write is applied there, and the pinned state has no lock
 //          on those keys.
 // Tested:  test/sim/scenarios/shards/snapshots-beside-transactions.test.ts
-function tryWithoutBarrier(id: number, plan: SnapshotPlan): CoordinatorTransition {
+function tryWithoutBarrier(id: number, plan: SnapshotPlan): InitiatorTransition {
   const [shard] = plan.shards;
   if (shard === undefined || plan.nodeByGroup.size > 1) return [{ phase: 'needsBarrier', plan }];
   return [{ phase: 'pinningAlone', plan }, send(shard.node, { type: 'pinAlone', id, shards: plan.shards })];
 }
 
-function fail(state: ActiveState, error: unknown): CoordinatorTransition {
+function fail(state: ActiveState, error: unknown): InitiatorTransition {
   const failed = { phase: 'failed', error } as const;
   if (state.phase === 'probing' || state.phase === 'probingCoordinators') return [failed];
   if (state.phase === 'pinningAlone' || state.phase === 'validating') return [failed, drop(state.plan)];
@@ -152,24 +154,28 @@ function fail(state: ActiveState, error: unknown): CoordinatorTransition {
 
 const STALE_SHARD_MAP = 'a shard has split, and the shard map of this node does not include the new shard yet';
 
-const probe = (groups: readonly number[]): CoordinatorEffect => ({ type: 'probe', groups });
-const send = (node: number, step: SnapshotStep): CoordinatorEffect => ({ type: 'send', node, step });
-const drop = (plan: SnapshotPlan): CoordinatorEffect => ({ type: 'drop', nodes: [...plan.nodeByGroup.values()] });
+const probe = (groups: readonly number[]): InitiatorEffect => ({ type: 'probe', groups });
+const send = (node: number, step: SnapshotStep): InitiatorEffect => ({ type: 'send', node, step });
+const drop = (plan: SnapshotPlan): InitiatorEffect => ({ type: 'drop', nodes: [...plan.nodeByGroup.values()] });
 
-function pin(id: number, leaders: ReadonlyMap<number, number>, shards: readonly PinnedShard[]): CoordinatorEffect[] {
+function pin(id: number, leaders: ReadonlyMap<number, number>, shards: readonly PinnedShard[]): InitiatorEffect[] {
   return groupsByNode(leaders).map(([node, groups]) =>
     send(node, { type: 'pin', id, groups, shards: shards.filter((shard) => shard.node === node) }),
   );
 }
 
-function validate(id: number, { nodeByGroup }: SnapshotPlan): CoordinatorEffect[] {
+function validate(id: number, { nodeByGroup }: SnapshotPlan): InitiatorEffect[] {
   return groupsByNode(nodeByGroup).map(([node, { length }]) =>
     send(node, { type: 'validate', id, groupCount: length }),
   );
 }
 
-function resolve({ nodeByGroup }: SnapshotPlan, locks: readonly ShardLock[]): CoordinatorEffect[] {
-  const nodeOf = (group: number): number => nodeByGroup.get(group) ?? 0;
+function resolve({ nodeByGroup }: SnapshotPlan, locks: readonly ShardLock[]): InitiatorEffect[] {
+  const nodeOf = (group: number): number => {
+    const node = nodeByGroup.get(group);
+    invariant(node !== undefined, 'validation starts only after the shard and the coordinator of each lock are pinned');
+    return node;
+  };
   return locks.map((lock) => ({ type: 'resolve', lock, from: nodeOf(lock.coordinator), to: nodeOf(lock.group) }));
 }
 

@@ -1,4 +1,4 @@
-// Takes cross-shard snapshots: performs the effects of the state machine in coordinator-state.ts, retries failed
+// Takes cross-shard snapshots: performs the effects of the state machine in initiator-state.ts, retries failed
 // attempts, lets concurrent callers share a write barrier, and keeps open snapshots pinned.
 
 import { backoffMs } from '../../base/backoff.js';
@@ -18,20 +18,20 @@ import type { InternalClient } from '../internal-client.js';
 import type { NodeDeps } from '../node-deps.js';
 import {
   type AttemptOutcome,
-  type CoordinatorEffect,
-  type CoordinatorEvent,
-  type CoordinatorTransition,
+  type InitiatorEffect,
+  type InitiatorEvent,
+  type InitiatorTransition,
   startPinning,
   startProbing,
   transition,
-} from './coordinator-state.js';
+} from './initiator-state.js';
 import { BARRIER_TIMEOUT_MS, PIN_TIMEOUT_MS, type SnapshotParticipant } from './participant.js';
 import { groupsCovering, mergePlans, type SnapshotPlan, type SnapshotScope } from './plan.js';
 
 const RETRY_BACKOFF = { initialMs: 10, maxMs: 500 };
 /**
- * Taking a snapshot pauses writes. After each pause, a coordinator waits for `COOLDOWN_FACTOR` × the pause's duration ×
- * the number of nodes that have recently coordinated snapshots. Writes are thus paused for less than half of the time,
+ * Taking a snapshot pauses writes. After each pause, an initiator waits for `COOLDOWN_FACTOR` × the pause's duration ×
+ * the number of nodes that have recently initiated snapshots. Writes are thus paused for less than half of the time,
  * unless `COOLDOWN_MS_MAX` cuts the waits short.
  */
 const COOLDOWN_FACTOR = 2;
@@ -66,26 +66,26 @@ interface OpenSnapshot {
   renewedAt: number;
 }
 
-interface SnapshotCoordinatorDeps extends NodeDeps<'cluster' | 'clock' | 'random'> {
+interface SnapshotInitiatorDeps extends NodeDeps<'cluster' | 'clock' | 'random'> {
   readonly client: InternalClient;
   readonly participant: SnapshotParticipant;
 }
 
-export class SnapshotCoordinator {
-  readonly #deps: SnapshotCoordinatorDeps;
+export class SnapshotInitiator {
+  readonly #deps: SnapshotInitiatorDeps;
   readonly #openSnapshots = new Map<number, OpenSnapshot>();
   #queue: SnapshotRequest[] = [];
   /**
-   * The number of nodes that have recently coordinated snapshots, including this one: the highest count that a shard's
+   * The number of nodes that have recently initiated snapshots, including this one: the highest count that a shard's
    * leader reported for the last snapshot.
    */
-  #coordinatorCount = 1;
+  #initiatorCount = 1;
   /** The end of the cooldown after the last snapshot. */
   #nextSnapshotAt = 0;
   #isRunning = false;
   #closeError: EraftError | null = null;
 
-  constructor(deps: SnapshotCoordinatorDeps) {
+  constructor(deps: SnapshotInitiatorDeps) {
     this.#deps = deps;
   }
 
@@ -186,10 +186,10 @@ export class SnapshotCoordinator {
   }
 
   /** Runs the state machine to its end. The effects of one transition start in order, and run concurrently. */
-  async #run(attempt: Attempt, [state, ...effects]: CoordinatorTransition): Promise<AttemptOutcome> {
+  async #run(attempt: Attempt, [state, ...effects]: InitiatorTransition): Promise<AttemptOutcome> {
     const event = await Promise.all(effects.map((effect) => this.#perform(attempt, effect))).then(
-      (replies): CoordinatorEvent => ({ type: 'completed', replies: replies.flat() }),
-      (error): CoordinatorEvent => ({ type: 'failed', error }),
+      (replies): InitiatorEvent => ({ type: 'completed', replies: replies.flat() }),
+      (error): InitiatorEvent => ({ type: 'failed', error }),
     );
     switch (state.phase) {
       case 'failed':
@@ -202,7 +202,7 @@ export class SnapshotCoordinator {
     }
   }
 
-  async #perform({ id, startedAt, onWaitingFor }: Attempt, effect: CoordinatorEffect): Promise<StepReply[]> {
+  async #perform({ id, startedAt, onWaitingFor }: Attempt, effect: InitiatorEffect): Promise<StepReply[]> {
     switch (effect.type) {
       case 'probe':
         return await this.#probe(effect.groups, onWaitingFor);
@@ -211,11 +211,11 @@ export class SnapshotCoordinator {
       case 'resolve':
         await this.#resolveLock(id, effect.lock, effect.from, effect.to);
         break;
-      case 'setCoordinatorCount':
-        this.#coordinatorCount = effect.count;
+      case 'setInitiatorCount':
+        this.#initiatorCount = effect.count;
         break;
       case 'startCooldown': {
-        const cooldownMs = (this.#deps.clock.now() - startedAt) * COOLDOWN_FACTOR * this.#coordinatorCount;
+        const cooldownMs = (this.#deps.clock.now() - startedAt) * COOLDOWN_FACTOR * this.#initiatorCount;
         this.#nextSnapshotAt = this.#deps.clock.now() + Math.min(cooldownMs, COOLDOWN_MS_MAX);
         break;
       }
