@@ -200,10 +200,13 @@ test('a command to transfer leadership to a node without a replica is ignored', 
   await using sim = await Simulation.start({ seed: 925 });
   const [leader, other, removedNode] = await createTwoShards(sim);
   await requestPlacement(sim, leader, { type: 'move', shard: 2, nodes: [leader, other] });
-  await runForAsync(sim, 1_000);
+  await runForAsync(sim, 5_000); // The placement controller balances the leaders.
+  const roles = () => [leader, other].map((node) => replicaOn(sim, node, 2)?.role);
+  const rolesBefore = roles();
+  assert.ok(rolesBefore.includes('leader'));
   sim.node(leader).multiRaft?.sendPlacementCommand({ type: 'transferLeadership', group: 2, node: removedNode });
   await runForAsync(sim, 20);
-  assert.equal(replicaOn(sim, leader, 2)?.role, 'leader');
+  assert.deepEqual(roles(), rolesBefore);
 });
 
 test('a removed leader that loses power before it deletes its replica tombstones the replica after the restart', async () => {
