@@ -209,3 +209,24 @@ test('the reads of several connections share a native call, and each gets only i
   await harness.runUntil(() => clients.every(({ received, reply }) => received.join('') === reply), 'the replies');
   assert.equal(calls.callCount(), 1);
 });
+
+for (const { size, value, callCount } of [
+  // The first call has four reads, because the size of their replies is not known yet.
+  { size: 'small', value: 'x', callCount: 2 },
+  // Each later call has two reads, whose replies just exceed its target of 128 KiB.
+  { size: 'large', value: ELEMENT, callCount: 1 + 8 },
+])
+  test(`the ${size} replies of twenty connections take ${callCount} native calls`, async (t) => {
+    await using harness = await ShardedHarness.open({ seed: 1, nodes: 1, splits: '' });
+    await harness.runUntilDone(harness.client.put('k', value));
+    const clients = Array.from({ length: 20 }, () => connect(harness, 1));
+    for (const { send } of clients) await send('get k');
+    const { clock, storage } = harness.sim.node(1);
+    const calls = t.mock.method(storage?.stateMachine ?? assert.fail(), 'readAcknowledged').mock;
+    clock?.pause();
+    for (const { socket } of clients) socket.send('get k\r\n');
+    await harness.runFor(20);
+    clock?.resume();
+    await harness.runUntil(() => clients.every(({ received }) => received.join('') === bulk(value)), 'the replies');
+    assert.equal(calls.callCount(), callCount);
+  });

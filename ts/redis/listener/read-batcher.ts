@@ -30,6 +30,8 @@ const OUTPUT_BYTES = 1.5 * LIMITS.valueBytesMax;
  * is slower if the replies of a call do not fit into the CPU's L2 cache.
  */
 const OUTPUT_BYTES_TARGET = 128 * KiB;
+/** The most reads in a batch's first call, before the size of its replies is known. */
+const FIRST_CALL_READS_MAX = 4;
 /** The input of one native call, after which a batch checks its time slice and its user's fair share again. */
 const INPUT_BYTES = 128 * KiB;
 /**
@@ -50,6 +52,13 @@ interface BatchedRead {
   readonly onReplies?: OnReplies;
 }
 
+/** The waiting reads of one user and group. */
+interface Batch {
+  readonly waiting: BatchedRead[];
+  /** The most reads in the next call. They reach `OUTPUT_BYTES_TARGET` if their replies are like the previous ones. */
+  callReadsMax: number;
+}
+
 export class ReadBatcher {
   readonly #reader: BatchReader | undefined;
   readonly #clock: Clock;
@@ -57,9 +66,7 @@ export class ReadBatcher {
   readonly #input = Buffer.alloc(INPUT_BYTES);
   readonly #output = Buffer.alloc(OUTPUT_BYTES);
   /** The batches that accept further reads, by user and group. No map is empty. */
-  readonly #open = new Map<FairShare | undefined, Map<number, BatchedRead[]>>();
-  /** The most reads in the next call. They reach `OUTPUT_BYTES_TARGET` if their replies are like the previous ones. */
-  #callReadsMax = CALL_READS_MAX;
+  readonly #open = new Map<FairShare | undefined, Map<number, Batch>>();
 
   /** @param reader - Without it, every read is sent as a request. */
   constructor(reader: BatchReader | undefined, clock: Clock, timeSlicer: TimeSlicer) {
@@ -70,7 +77,7 @@ export class ReadBatcher {
 
   /** Reads the state that the local replica has applied, if it is in memory. The result is only good as an estimate. */
   readStale(group: number, reads: RedisReads): RedisReplies | undefined {
-    return this.#read(group, [{ reads }], ANY_STATE.logTime, ANY_STATE)[0];
+    return this.#read(group, { waiting: [{ reads }], callReadsMax: 1 }, ANY_STATE.logTime, ANY_STATE)[0];
   }
 
   /**
@@ -79,21 +86,21 @@ export class ReadBatcher {
    */
   tryAdd(user: FairShare | undefined, group: number, reads: RedisReads, onReplies: OnReplies): boolean {
     const batch = this.#open.get(user)?.get(group) ?? this.#openBatch(user, group);
-    batch?.push({ reads, onReplies });
+    batch?.waiting.push({ reads, onReplies });
     return batch !== undefined;
   }
 
-  #openBatch(user: FairShare | undefined, group: number): BatchedRead[] | undefined {
+  #openBatch(user: FairShare | undefined, group: number): Batch | undefined {
     if (this.#reader?.logTimeIfCurrent(group) === undefined) return undefined;
-    const batch: BatchedRead[] = [];
-    const byGroup = this.#open.get(user) ?? new Map<number, BatchedRead[]>();
+    const batch: Batch = { waiting: [], callReadsMax: FIRST_CALL_READS_MAX };
+    const byGroup = this.#open.get(user) ?? new Map<number, Batch>();
     this.#open.set(user, byGroup.set(group, batch));
     const schedule = (): void => this.#timeSlicer.defer(step, user);
     const mustWait = fairShareThrottle(this.#clock, schedule);
     const step = (): void => {
       if (mustWait(user)) return;
       this.#serveSome(user, group, batch);
-      if (batch.length > 0) schedule();
+      if (batch.waiting.length > 0) schedule();
       else if (byGroup.delete(group) && byGroup.size === 0) this.#open.delete(user);
     };
     schedule();
@@ -101,19 +108,19 @@ export class ReadBatcher {
   }
 
   /** The callbacks run after all results are decoded, because they may use the buffers again. */
-  #serveSome(user: FairShare | undefined, group: number, batch: BatchedRead[]): void {
+  #serveSome(user: FairShare | undefined, group: number, batch: Batch): void {
     const startedAt = this.#clock.now();
     const logTime = this.#reader?.logTimeIfCurrent(group);
     const results = logTime === undefined ? undefined : this.#read(group, batch, logTime, /* barrier */ undefined);
     // A miss has no reply that reports its work, so the time of the whole step is charged.
     if (user !== undefined && results?.includes(undefined))
       user.chargeWork(Math.min(this.#clock.now() - startedAt, CHARGED_MS_MAX) * MISS_WORK_PER_MS);
-    const served = batch.splice(0, (results ?? batch).length);
+    const served = batch.waiting.splice(0, (results ?? batch.waiting).length);
     for (let i = 0; i < served.length; i++) served[i]?.onReplies?.(results?.[i]);
   }
 
   /** Makes one native call. Returns the results of at least the first read, in order, with undefined for a miss. */
-  #read(group: number, batch: readonly BatchedRead[], logTime: number, barrier: ReadBarrier | undefined) {
+  #read(group: number, batch: Batch, logTime: number, barrier: ReadBarrier | undefined) {
     const { input, bodies } = this.#encode(batch, logTime);
     const written = input.length === 0 ? 0 : (this.#reader?.readBatches(group, input, this.#output, barrier) ?? 0);
     const results: (RedisReplies | undefined)[] = [];
@@ -123,22 +130,22 @@ export class ReadBatcher {
       offset += paddedReadBytes(length);
       // The estimates of `readStale`, which alone passes a barrier, do not count as reads of the shard.
       if (results[i] !== undefined && barrier === undefined)
-        this.#reader?.countRead(group, bodies[i] as Buffer, (batch[i] as BatchedRead).reads.commands.keyCount);
+        this.#reader?.countRead(group, bodies[i] as Buffer, (batch.waiting[i] as BatchedRead).reads.commands.keyCount);
     }
     // The replica cannot be read now, or the first read is too large to encode.
     if (written === 0) return new Array<undefined>(Math.max(1, bodies.length)).fill(undefined);
-    this.#callReadsMax = Math.min(Math.ceil((OUTPUT_BYTES_TARGET * results.length) / written), CALL_READS_MAX);
+    batch.callReadsMax = Math.min(Math.ceil((OUTPUT_BYTES_TARGET * results.length) / written), CALL_READS_MAX);
     return results;
   }
 
   /** Encodes as many of the first reads as fit into a call. */
-  #encode(batch: readonly BatchedRead[], logTime: number): { input: Buffer; bodies: Buffer[] } {
+  #encode({ waiting, callReadsMax }: Batch, logTime: number): { input: Buffer; bodies: Buffer[] } {
     const { buffer, byteOffset } = this.#input;
     const bodies: Buffer[] = [];
     let end = 0;
-    for (const { reads } of batch) {
+    for (const { reads } of waiting) {
       const length = redisReadBatchBytes(reads);
-      if (end + paddedReadBytes(length) > INPUT_BYTES || bodies.length === this.#callReadsMax) break;
+      if (end + paddedReadBytes(length) > INPUT_BYTES || bodies.length === callReadsMax) break;
       const body = new BufferView(buffer, byteOffset + end + BATCH_HEADER_BYTES, length);
       putU32(this.#input, end, length);
       writeRedisReadBatch(body, reads, logTime);
