@@ -48,7 +48,7 @@ const PROBE_BYTES_MIN: u64 = 256 * MIB;
 const PROBE_BYTES_MAX: u64 = 2048 * MIB;
 /// While no quota is known, the data directory grows by at least this much between two probes.
 const PROBE_STEP_BYTES_MIN: u64 = 16 * MIB;
-/// How often a node without room measures its quota again, because it may have been raised.
+/// How often a node that has lacked space measures its quota again, which may have been raised.
 const PROBE_INTERVAL_MS: u64 = 5_000;
 /// The reserve file holds at most this much space for a compaction.
 const SMALL_COMPACTION_BYTES_MAX: u64 = 32 * MIB;
@@ -94,8 +94,9 @@ pub(crate) struct DiskSpace {
     budget: Mutex<Budget>,
     /// True if the reserve file could not grow although the disk has room.
     is_allocation_failing: AtomicBool,
-    /// True if a snapshot did not fit since the last `probe_quota`.
-    was_snapshot_refused: AtomicBool,
+    /// True if the disk was full, had no room, or could not fit a snapshot since the last probe.
+    /// The node may have freed space since then, but would soon reach an outdated quota again.
+    has_lacked_space: AtomicBool,
     /// True while the store cannot write because the disk is full. Applying entries is retried.
     store_full: AtomicBool,
     /// Keeps concurrent changes of `store_full` from reaching the WAL in the opposite order.
@@ -123,7 +124,7 @@ impl DiskSpace {
             compaction_space: Default::default(),
             budget: Default::default(),
             is_allocation_failing: Default::default(),
-            was_snapshot_refused: Default::default(),
+            has_lacked_space: Default::default(),
             store_full: Default::default(),
             store_full_update: Default::default(),
         };
@@ -184,10 +185,10 @@ impl DiskSpace {
         let is_full = log.disk_full || self.is_full();
         let is_due = if was_known {
             // A probe that reaches the quota can fail concurrent writes, so it needs a reason.
-            let needs_space =
-                is_full || !self.has_room() || self.was_snapshot_refused.load(Ordering::Relaxed);
+            let has_lacked_space =
+                self.has_lacked_space.fetch_or(is_full, Ordering::Relaxed) || is_full;
             let is_compacting = self.compaction_space.lock().is_running;
-            needs_space && !is_compacting && at_ms >= last.at_ms + PROBE_INTERVAL_MS
+            has_lacked_space && !is_compacting && at_ms >= last.at_ms + PROBE_INTERVAL_MS
         } else {
             // Probe as the directory grows, to find a quota while there is space for a reserve.
             let step_bytes = (used_bytes.min(PROBE_BYTES_MAX) / 2).max(PROBE_STEP_BYTES_MIN);
@@ -196,7 +197,7 @@ impl DiskSpace {
         if self.is_in_memory || !is_due {
             return;
         }
-        self.was_snapshot_refused.store(false, Ordering::Relaxed);
+        self.has_lacked_space.store(false, Ordering::Relaxed);
         *last = LastProbe { used_bytes, at_ms };
         let dir = self.dir.path();
         let open = |mode| self.dir.fs().open(&dir.join(RESERVE_FILE), mode);
@@ -237,6 +238,8 @@ impl DiskSpace {
             free_bytes,
             unflushed_bytes,
         };
+        self.has_lacked_space
+            .fetch_or(!self.has_room(), Ordering::Relaxed);
         // The WAL preallocates its segments, which must not take much of a small or nearly full
         // disk. Limit each to about four table files, or an eighth of the free space.
         self.wal
@@ -260,7 +263,7 @@ impl DiskSpace {
         if fits || temporary_bytes < SMALL_SNAPSHOT_BYTES {
             return Ok(());
         }
-        self.was_snapshot_refused.store(true, Ordering::Relaxed);
+        self.has_lacked_space.store(true, Ordering::Relaxed);
         let [needed, free, reserve] =
             [temporary_bytes, free_bytes, budget.reserve_bytes].map(|bytes| bytes.div_ceil(MIB));
         let message = format!(
@@ -370,7 +373,7 @@ fn allocate(fs: &dyn FileSystem, dir: &Path, bytes: u64) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::RealFileSystem;
+    use crate::sys::{MemoryFileSystem, RealFileSystem};
     use crate::wal::WalOptions;
 
     const MORE_THAN_ANY_DISK_BYTES: u64 = 1 << 62;
@@ -403,6 +406,38 @@ mod tests {
         assert_eq!(check(MIB, 0), Ok(()));
         assert_eq!(check(MIB, MIB), Err(ErrorCode::DiskFull));
         assert_eq!(check(MORE_THAN_ANY_DISK_BYTES, 0), Err(ErrorCode::DiskFull));
+    }
+
+    #[test]
+    fn a_quota_is_measured_again_once_after_a_lack_of_room_even_if_room_has_returned() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk_space = disk_space_with_base_reserve(dir.path());
+        // A file on a small disk in memory makes the probe find a quota, which `dir` does not have.
+        let small_disk = MemoryFileSystem::new();
+        small_disk.set_capacity(Some(8 * MIB));
+        let file = small_disk
+            .open(Path::new("probe"), OpenMode::Create)
+            .unwrap();
+        let record_quota = || {
+            disk_space
+                .quota
+                .probe(dir.path(), &*file, 16 * MIB)
+                .unwrap()
+        };
+        let mut last_probe = LastProbe::default();
+
+        record_quota();
+        disk_space.measure(/* unflushed_bytes */ 8 * MIB);
+        assert!(!disk_space.has_room());
+        disk_space.measure(/* unflushed_bytes */ 0);
+        assert!(disk_space.has_room());
+        disk_space.probe_quota(&mut last_probe, PROBE_INTERVAL_MS);
+        assert!(!disk_space.quota.is_known());
+
+        record_quota();
+        disk_space.measure(/* unflushed_bytes */ 0);
+        disk_space.probe_quota(&mut last_probe, 2 * PROBE_INTERVAL_MS);
+        assert!(disk_space.quota.is_known());
     }
 
     #[test]
