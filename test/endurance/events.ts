@@ -14,6 +14,8 @@ export interface EventContext {
 
 export const EVENT_TIMEOUT_MS = 4 * CALL_TIMEOUT_MS;
 const POLL_MS = 200;
+/** `PROBE_INTERVAL_MS` in native/core/src/engine/reserve.rs, plus two runs of the maintenance thread. */
+const QUOTA_PROBE_MS = 7_000;
 
 /**
  * Waits until all nodes are reachable voters that have caught up, every shard has three voters, and no disk is full.
@@ -51,8 +53,13 @@ const faultEvent =
 /** Events that leave the node's process running. The keys are the names under which the test reports them. */
 export const NON_FATAL_EVENTS = {
   partitioned: faultEvent('cut'),
-  'disk full': faultEvent('full'),
   'disk stalled': faultEvent('stall'),
+
+  async 'disk full'(context: EventContext, machine: Machine): Promise<void> {
+    await faultEvent('full')(context, machine);
+    // The disk has reported free space throughout, so the node takes the fault for a quota until it measures again.
+    await delay(QUOTA_PROBE_MS);
+  },
 
   async 'partitioned from the next node'({ cluster, holdFault }: EventContext, machine: Machine): Promise<void> {
     const next = cluster.machines[(cluster.machines.indexOf(machine) + 1) % MACHINE_COUNT];
