@@ -203,8 +203,8 @@ for (const [endpoint, NO_PROXY] of [
 ] as const)
   test(`NO_PROXY=${NO_PROXY} exempts an endpoint that uses this port by default`, async () => {
     const target = await openWith({ endpoint, env: { HTTP_PROXY: PROXY, NO_PROXY } });
-    // No S3 server listens on that port, and only the proxy would lead to one.
-    await assert.rejects(target.put('eraft.object', [Buffer.from('small')]), { code: 'ERAFT_IO' });
+    // The result depends on what listens on that port of this machine. Only the route matters.
+    await Promise.allSettled([target.put('eraft.object', [Buffer.from('small')])]);
     assert.deepEqual([...seen.proxied], []);
   });
 
