@@ -94,7 +94,7 @@ pub(crate) struct DiskSpace {
     budget: Mutex<Budget>,
     /// True if the reserve file could not grow although the disk has room.
     is_allocation_failing: AtomicBool,
-    /// True if the disk was full, had no room, or could not fit a snapshot since the last probe.
+    /// True if the node has had no room, or has refused a snapshot, since the last probe.
     /// The node may have freed space since then, but would soon reach an outdated quota again.
     has_lacked_space: AtomicBool,
     /// True while the store cannot write because the disk is full. Applying entries is retried.
@@ -185,10 +185,10 @@ impl DiskSpace {
         let is_full = log.disk_full || self.is_full();
         let is_due = if was_known {
             // A probe that reaches the quota can fail concurrent writes, so it needs a reason.
-            let has_lacked_space =
-                self.has_lacked_space.fetch_or(is_full, Ordering::Relaxed) || is_full;
+            // Such a failure is not remembered as a reason, or each probe could cause the next.
+            let needs_space = is_full || self.has_lacked_space.load(Ordering::Relaxed);
             let is_compacting = self.compaction_space.lock().is_running;
-            has_lacked_space && !is_compacting && at_ms >= last.at_ms + PROBE_INTERVAL_MS
+            needs_space && !is_compacting && at_ms >= last.at_ms + PROBE_INTERVAL_MS
         } else {
             // Probe as the directory grows, to find a quota while there is space for a reserve.
             let step_bytes = (used_bytes.min(PROBE_BYTES_MAX) / 2).max(PROBE_STEP_BYTES_MIN);
