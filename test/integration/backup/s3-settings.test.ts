@@ -204,7 +204,7 @@ for (const [endpoint, NO_PROXY] of [
   test(`NO_PROXY=${NO_PROXY} exempts an endpoint that uses this port by default`, async () => {
     const target = await openWith({ endpoint, env: { HTTP_PROXY: PROXY, NO_PROXY } });
     // The result depends on what listens on that port of this machine. Only the route matters.
-    await Promise.allSettled([target.put('eraft.object', [Buffer.from('small')])]);
+    await target.put('eraft.object', [Buffer.from('small')]).catch(({ code }) => assert.equal(code, 'ERAFT_IO'));
     assert.deepEqual([...seen.proxied], []);
   });
 
