@@ -1,6 +1,6 @@
 // Serves the runs of reads of all connections from a local replica's memory, if that needs no ReadIndex round. The runs
-// of one turn, user and shard cross the native boundary together, and share a read snapshot. Each run has its own cost
-// budget and result, so a cache miss or an error in one run does not affect the others.
+// of one turn, user and shard cross the native boundary in a few calls, each with one read snapshot. Each run has its
+// own cost budget and result, so a cache miss or an error in one run does not affect the others.
 import type { Clock } from '../../base/clock.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import { type FairShare, WORK_PER_MS } from '../../kv/auth/quota.js';
