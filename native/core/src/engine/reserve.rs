@@ -415,8 +415,9 @@ mod tests {
         // A file on a small disk in memory makes the probe find a quota, which `dir` does not have.
         let small_disk = MemoryFileSystem::new();
         small_disk.set_capacity(Some(8 * MIB));
+        small_disk.create_dir(Path::new("/")).unwrap();
         let file = small_disk
-            .open(Path::new("probe"), OpenMode::Create)
+            .open(Path::new("/probe"), OpenMode::Create)
             .unwrap();
         let record_quota = || {
             disk_space
