@@ -314,8 +314,8 @@ fn redis_batch() -> Vec<u8> {
 fn txn_step_batches() -> Samples {
     use kind::*;
     // The id of the transaction lock that `PREPARE` creates below: participant group 1, coordinator
-    // group 1, and revision 119 (0x77), because 19 commands precede it.
-    let lock_id = "\x01\0\0\0\x01\0\0\0\x77\0\0\0\0\0\0\0";
+    // group 1, and revision 121 (0x79), because 21 commands take one before it.
+    let lock_id = "\x01\0\0\0\x01\0\0\0\x79\0\0\0\0\0\0\0";
     // Both a read set and a chunk of a write set (store/txn/payload.rs).
     let txn_payload = &[
         lock_id,
