@@ -94,9 +94,9 @@ pub(crate) struct DiskSpace {
     budget: Mutex<Budget>,
     /// True if the reserve file could not grow although the disk has room.
     is_allocation_failing: AtomicBool,
-    /// True if the node has had no room, or has refused a snapshot, since the last probe.
-    /// The node may have freed space since then, but would soon reach an outdated quota again.
-    has_lacked_space: AtomicBool,
+    /// True if the last probe may be wrong, or if the node has since had no room or has refused a
+    /// snapshot. It may have freed space by now, but would soon reach an outdated quota again.
+    should_probe_again: AtomicBool,
     /// True while the store cannot write because the disk is full. Applying entries is retried.
     store_full: AtomicBool,
     /// Keeps concurrent changes of `store_full` from reaching the WAL in the opposite order.
@@ -124,7 +124,7 @@ impl DiskSpace {
             compaction_space: Default::default(),
             budget: Default::default(),
             is_allocation_failing: Default::default(),
-            has_lacked_space: Default::default(),
+            should_probe_again: Default::default(),
             store_full: Default::default(),
             store_full_update: Default::default(),
         };
@@ -186,7 +186,7 @@ impl DiskSpace {
         let is_due = if was_known {
             // A probe that reaches the quota can fail concurrent writes, so it needs a reason.
             // Such a failure is not remembered as a reason, or each probe could cause the next.
-            let needs_space = is_full || self.has_lacked_space.load(Ordering::Relaxed);
+            let needs_space = is_full || self.should_probe_again.load(Ordering::Relaxed);
             let is_compacting = self.compaction_space.lock().is_running;
             needs_space && !is_compacting && at_ms >= last.at_ms + PROBE_INTERVAL_MS
         } else {
@@ -197,7 +197,10 @@ impl DiskSpace {
         if self.is_in_memory || !is_due {
             return;
         }
-        self.has_lacked_space.store(false, Ordering::Relaxed);
+        // A disk that fails all allocations for a moment looks like a quota, so a quota that is
+        // first found on a full disk is measured once more.
+        self.should_probe_again
+            .store(is_full && !was_known, Ordering::Relaxed);
         *last = LastProbe { used_bytes, at_ms };
         let dir = self.dir.path();
         let open = |mode| self.dir.fs().open(&dir.join(RESERVE_FILE), mode);
@@ -206,8 +209,9 @@ impl DiskSpace {
             .clamp(PROBE_BYTES_MIN, PROBE_BYTES_MAX)
             .min(Space::of(dir).free_bytes / 4);
         let file = open(OpenMode::Write).or_else(|_| open(OpenMode::Create));
-        // After an error, the next probe tries again.
-        let _ = file.and_then(|file| self.quota.probe(dir, &*file, bytes));
+        let probed = file.and_then(|file| self.quota.probe(dir, &*file, bytes));
+        self.should_probe_again
+            .fetch_or(probed.is_err(), Ordering::Relaxed);
         if self.quota.is_known() && !was_known {
             self.resize_file(RESERVE_FILE_BASE_BYTES); // it was sized for the whole disk
         }
@@ -238,7 +242,7 @@ impl DiskSpace {
             free_bytes,
             unflushed_bytes,
         };
-        self.has_lacked_space
+        self.should_probe_again
             .fetch_or(!self.has_room(), Ordering::Relaxed);
         // The WAL preallocates its segments, which must not take much of a small or nearly full
         // disk. Limit each to about four table files, or an eighth of the free space.
@@ -263,7 +267,7 @@ impl DiskSpace {
         if fits || temporary_bytes < SMALL_SNAPSHOT_BYTES {
             return Ok(());
         }
-        self.has_lacked_space.store(true, Ordering::Relaxed);
+        self.should_probe_again.store(true, Ordering::Relaxed);
         let [needed, free, reserve] =
             [temporary_bytes, free_bytes, budget.reserve_bytes].map(|bytes| bytes.div_ceil(MIB));
         let message = format!(
@@ -439,6 +443,31 @@ mod tests {
         disk_space.measure(/* unflushed_bytes */ 0);
         disk_space.probe_quota(&mut last_probe, 2 * PROBE_INTERVAL_MS);
         assert!(disk_space.quota.is_known());
+    }
+
+    #[test]
+    fn a_quota_found_on_a_full_disk_is_measured_again_until_a_probe_succeeds() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut disk_space = disk_space_with_base_reserve(dir.path());
+        let small_disk = Arc::new(MemoryFileSystem::new());
+        small_disk.set_capacity(Some(8 * MIB));
+        small_disk.create_dir(dir.path()).unwrap();
+        let real_dir = disk_space.dir.clone();
+        let mut last_probe = LastProbe::default();
+
+        disk_space.dir = DataDir::new(small_disk, dir.path().to_path_buf());
+        disk_space.set_store_full(true);
+        disk_space.probe_quota(&mut last_probe, /* at_ms */ 0);
+        disk_space.set_store_full(false);
+
+        // This probe cannot open the reserve file, because the directory is missing.
+        disk_space.dir = DataDir::new(Arc::new(RealFileSystem), dir.path().join("missing"));
+        disk_space.probe_quota(&mut last_probe, PROBE_INTERVAL_MS);
+        assert!(disk_space.quota.is_known());
+
+        disk_space.dir = real_dir;
+        disk_space.probe_quota(&mut last_probe, 2 * PROBE_INTERVAL_MS);
+        assert!(!disk_space.quota.is_known());
     }
 
     #[test]
