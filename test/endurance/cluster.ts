@@ -84,6 +84,11 @@ export class EnduranceCluster {
     return await text(response);
   }
 
+  /** Returns the first value of a metric, or NaN if the node does not report it. */
+  async metric(machine: Machine, name: string): Promise<number> {
+    return Number(new RegExp(`^${name}\\S* (.+)$`, 'm').exec(await this.metrics(machine))?.[1]);
+  }
+
   /** Returns the private memory of a node after it has freed all garbage; see memory-probe.ts. */
   async retainedBytes({ id, server }: Machine): Promise<number> {
     assert.ok(server?.isRunning, `node ${id} is not running`);

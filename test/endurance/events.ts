@@ -14,8 +14,6 @@ export interface EventContext {
 
 export const EVENT_TIMEOUT_MS = 4 * CALL_TIMEOUT_MS;
 const POLL_MS = 200;
-/** `PROBE_INTERVAL_MS` in native/core/src/engine/reserve.rs, plus two runs of the maintenance thread. */
-const QUOTA_PROBE_MS = 7_000;
 
 /**
  * Waits until all nodes are reachable voters that have caught up, every shard has three voters, and no disk is full.
@@ -56,9 +54,11 @@ export const NON_FATAL_EVENTS = {
   'disk stalled': faultEvent('stall'),
 
   async 'disk full'(context: EventContext, machine: Machine): Promise<void> {
+    const roomBytes = () => context.cluster.metric(machine, 'eraft_disk_room_bytes');
+    const roomBytesBefore = await roomBytes();
     await faultEvent('full')(context, machine);
     // The disk has reported free space throughout, so the node takes the fault for a quota until it measures again.
-    await delay(QUOTA_PROBE_MS);
+    while ((await roomBytes()) < roomBytesBefore / 2) await delay(POLL_MS);
   },
 
   async 'partitioned from the next node'({ cluster, holdFault }: EventContext, machine: Machine): Promise<void> {

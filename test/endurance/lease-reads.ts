@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { Redis } from 'ioredis';
 import { eventually } from '../support/eventually.js';
-import { type EnduranceCluster, HOST, type Machine } from './cluster.js';
+import { type EnduranceCluster, HOST } from './cluster.js';
 import type { Loops } from './loops.js';
 import { redisErrorHandler } from './redis-errors.js';
 import type { Report } from './report.js';
@@ -46,9 +46,7 @@ export function startLeaseReaders(cluster: EnduranceCluster, loops: Loops, count
 
 /** Asserts that every node serves reads under a lease, and that followers hold leases too. */
 export async function assertLeasesAreUsed(cluster: EnduranceCluster, report: Report): Promise<void> {
-  const metric = async (machine: Machine, name: string): Promise<number> =>
-    Number(new RegExp(`^${name}\\S* (.+)$`, 'm').exec(await cluster.metrics(machine))?.[1]);
-  const ofAllNodes = (name: string) => Promise.all(cluster.machines.map((machine) => metric(machine, name)));
+  const ofAllNodes = (name: string) => Promise.all(cluster.machines.map((machine) => cluster.metric(machine, name)));
   const readsBefore = await ofAllNodes('eraft_lease_reads_total');
   await eventually(async () => {
     const [reads, held] = [await ofAllNodes('eraft_lease_reads_total'), await ofAllNodes('eraft_read_leases_held')];
