@@ -179,6 +179,28 @@ test('when a session expires, a write that cannot have been applied is retried i
   );
 });
 
+test('a client whose sessions are evicted before their first use registers less and less often', async () => {
+  const { kv, model, transport, clock } = await fixtureWithSession();
+  let evictionsLeft = 100;
+  transport.actionFor = () => {
+    if (model.sessions.size > 0 && evictionsLeft-- > 0) model.sessions.clear();
+    return 'respond';
+  };
+  const refused = track(kv.put('a', '', { timeoutMs: 3_000 }));
+  await clock.advance(3_000);
+  assert.deepEqual(errorSummary(refused), ['ERAFT_OVERLOADED', 'not-applied', true]);
+  assert.ok(evictionsLeft > 80, `${evictionsLeft} of 100 evictions are left`);
+
+  evictionsLeft = 0;
+  const put = track(kv.put('b', ''));
+  await clock.advance(1_000);
+  assert.equal(put.state, 'fulfilled');
+  assert.deepEqual(
+    model.applied.map((a) => a.key),
+    ['b'],
+  );
+});
+
 test('when a session expires, a write that may have been applied has an unknown outcome', async () => {
   const { kv, model, transport, clock } = await fixtureWithSession();
   transport.actionFor = () => 'drop response';

@@ -84,6 +84,8 @@ export class WritePipeline extends Pipeline {
    * sent.
    */
   #mayOvertake = false;
+  /** True if the group has evicted a session before applying any batch of it, and has applied no batch since. */
+  #isSessionTableContended = false;
 
   constructor(deps: WriteDeps, shard: Shard, lane: Lane) {
     super(deps, shard.group, lane, deps.inflight, BACKOFF);
@@ -257,7 +259,7 @@ export class WritePipeline extends Pipeline {
       batch.markKeysMoved();
       this.#onStaleRoute(batch);
     } else if (result.status === BATCH_STATUS.sessionUnknown || result.status === BATCH_STATUS.wrongSecret)
-      this.#expireSession(batch);
+      this.#onSessionEvicted(batch);
     else this.#onApplied(batch, result);
   }
 
@@ -273,12 +275,14 @@ export class WritePipeline extends Pipeline {
     if (result.status === BATCH_STATUS.applied)
       this.#resubmit(batch, settleApplied(calls, result.firstRevision, result.results, this.#deps.pending));
     else settleWithoutStoredResults(calls, result.firstRevision, this.#deps.pending);
+    this.#isSessionTableContended = false;
     this.#resumeSending();
   }
 
   #resumeSending(): void {
     this.lastError = undefined;
-    this.resetBackoff();
+    // Under contention, a registration alone is no progress, so the delay keeps growing.
+    if (!this.#isSessionTableContended) this.resetBackoff();
     this.turn.scheduleEnd();
   }
 
@@ -448,6 +452,20 @@ export class WritePipeline extends Pipeline {
       else this.#queue.requeueAlone(write, contents);
     }
     this.turn.scheduleEnd();
+  }
+
+  /**
+   * Backs off if the session was evicted before its first use. Each registration evicts another session from a full
+   * table, so clients that all registered again at once could keep each other from ever writing.
+   */
+  #onSessionEvicted(batch: SessionBatch): void {
+    if (batch.session.acknowledged === 0 && batch.certainlyNotProposed) {
+      const message = `too many clients are opening sessions in shard ${this.group}. Retry later`;
+      this.lastError = new EraftError('ERAFT_OVERLOADED', message);
+      this.#isSessionTableContended = true;
+      this.retryLater();
+    }
+    this.#expireSession(batch);
   }
 
   /**
