@@ -120,8 +120,6 @@ struct Writer {
     /// The closed, unwritten apply batches whose writes are in `write_batch`. There is at most one
     /// per group.
     closed_batches: Vec<ClosedBatch>,
-    /// An empty overlay, kept so that its memory is reused.
-    spare_overlay: Overlay,
 }
 
 impl Store {
@@ -251,6 +249,7 @@ impl Store {
         let database = is_written.then_some(&*self.database);
         let stored = StoredRows::new(database, &self.row_cache, mode.no_slowdown, observer);
         let timers_start = state.timers.writes().len();
+        self.apply_states.overlay_pool.lend_to(&mut state.overlay);
         let executor = Executor::new(group, state, stored, mode, &self.limits, limits);
         let result = executor.execute(records, results);
         self.apply_states
@@ -347,7 +346,7 @@ impl Store {
             state.closed_index == self.applied(group).index,
             "an apply batch must be written before the next one is closed"
         );
-        let mut overlay = std::mem::take(&mut writer.spare_overlay);
+        let mut overlay = Overlay::default();
         let batch = &mut writer.write_batch;
         let mut closed = state.close(group, &self.published, &mut overlay, batch);
         if closed.uses_pages {
@@ -361,8 +360,7 @@ impl Store {
             .set_open_bytes(&shared, state.memory_bytes());
         drop(state); // execution may continue while the rows are encoded
         closed.add_rows(&overlay, batch);
-        overlay.clear();
-        writer.spare_overlay = overlay;
+        self.apply_states.overlay_pool.take_back(overlay);
         writer.closed_batches.push(closed);
     }
 

@@ -10,7 +10,7 @@ use rustc_hash::FxHashMap;
 use super::empty_ranges::EmptyRanges;
 use super::idempotency::IdempotencyTotals;
 use super::overlay;
-use super::overlay::Overlay;
+use super::overlay::{Overlay, OverlayPool};
 use super::sessions::Sessions;
 use crate::command::Split;
 use crate::store::db::database::Database;
@@ -35,7 +35,7 @@ pub(in crate::store) struct ApplyState {
     pub descriptor: Arc<RangeDescriptor>,
     /// The index of the last record in a closed apply batch.
     pub closed_index: u64,
-    /// Writes to client keys.
+    /// Writes to client keys. Its memory comes from `ApplyStates::overlay_pool`.
     pub overlay: Overlay,
     /// Writes to timer rows.
     pub timers: Overlay,
@@ -265,6 +265,7 @@ pub struct ApplyStates {
     open_bytes: AtomicUsize,
     /// The groups that cache pages, least recently written first, with the sizes of their caches.
     page_caches: Mutex<Vec<(u32, usize)>>,
+    pub(in crate::store) overlay_pool: OverlayPool,
 }
 
 /// One group's apply state and expiry index, which threads share. A caller that replaces or removes

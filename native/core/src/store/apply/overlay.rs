@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use std::ops::{Bound, RangeBounds};
 
 use eraft_redis::ValueType;
+use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
 use crate::store::db::value::StoredValue;
@@ -25,9 +26,8 @@ use crate::store::watch::cause;
 const NO_WRITE: u32 = u32::MAX;
 /// The size of a write without its key and value, in memory and in a `WriteBatch`.
 const WRITE_OVERHEAD_BYTES: usize = 48;
-/// Limits on the capacity that `clear` retains for the next apply batch.
-const RETAINED_BYTES_MAX: usize = 16 * 1024 * 1024;
-const RETAINED_WRITES_MAX: usize = 256 * 1024;
+/// The limit on the total capacity of an `OverlayPool`.
+const POOL_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// A range of `Overlay::bytes`. An apply batch is always far smaller than 4 GiB.
 #[derive(Clone, Copy, Debug)]
@@ -370,15 +370,21 @@ impl Overlay {
         }
     }
 
-    /// Removes all writes, and retains a bounded capacity for reuse.
-    pub fn clear(&mut self) {
+    /// Returns the approximate memory that `clear` keeps. It is zero before the first write.
+    fn capacity_bytes(&self) -> usize {
+        self.bytes.capacity()
+            + self.writes.capacity() * size_of::<Write>()
+            + self.buffers.capacity() * size_of::<Vec<u8>>()
+            + self.index.capacity() * size_of::<(u64, u32)>()
+            + self.range_tombstones.capacity() * size_of::<(Span, Span)>()
+    }
+
+    /// Removes all writes, and keeps the capacity.
+    fn clear(&mut self) {
         self.writes.clear();
-        self.writes.shrink_to(RETAINED_WRITES_MAX);
         self.bytes.clear();
-        self.bytes.shrink_to(RETAINED_BYTES_MAX);
         self.buffers.clear();
         self.index.clear();
-        self.index.shrink_to(RETAINED_WRITES_MAX);
         self.sorted_keys.clear();
         self.range_tombstones.clear();
         (self.unsorted_bounds, self.bounded_count) = (None, 0);
@@ -405,6 +411,40 @@ fn hash(key: &[u8]) -> u64 {
     PROCESS_HASHER.hash(key)
 }
 
+/// Empty overlays whose memory is reused. A group borrows one for each apply batch. If it kept its
+/// own, the node's memory would grow until every group held that of its largest batch.
+#[derive(Default)]
+pub(in crate::store) struct OverlayPool(Mutex<SpareOverlays>);
+
+#[derive(Default)]
+struct SpareOverlays {
+    overlays: Vec<Overlay>,
+    capacity_bytes: usize,
+}
+
+impl OverlayPool {
+    /// Replaces `overlay` with the one that was returned last, unless it is already in use.
+    pub fn lend_to(&self, overlay: &mut Overlay) {
+        if overlay.capacity_bytes() > 0 {
+            return;
+        }
+        let mut spare = self.0.lock();
+        *overlay = spare.overlays.pop().unwrap_or_default();
+        spare.capacity_bytes -= overlay.capacity_bytes();
+    }
+
+    /// Clears and keeps `overlay`, or frees it if it does not fit.
+    pub fn take_back(&self, mut overlay: Overlay) {
+        overlay.clear();
+        let bytes = overlay.capacity_bytes();
+        let mut spare = self.0.lock();
+        if bytes > 0 && spare.capacity_bytes + bytes <= POOL_BYTES_MAX {
+            spare.capacity_bytes += bytes;
+            spare.overlays.push(overlay);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::hash::BuildHasher;
@@ -412,7 +452,7 @@ mod tests {
 
     use rustc_hash::FxBuildHasher;
 
-    use super::{Overlay, hash};
+    use super::{Overlay, OverlayPool, POOL_BYTES_MAX, hash};
 
     /// Returns the overlay's keys in order, with their current values.
     fn contents(overlay: &mut Overlay) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
@@ -435,6 +475,32 @@ mod tests {
         let [a, b] = [1, 2].map(|last| [&[0; 16][..], &CANCELLING, &[last; 8]].concat());
         assert_eq!(FxBuildHasher.hash_one(&a), FxBuildHasher.hash_one(&b));
         assert_ne!(hash(&a), hash(&b));
+    }
+
+    #[test]
+    fn the_pool_lends_empty_overlays_and_keeps_only_those_that_fit() {
+        let pool = OverlayPool::default();
+        for _ in 0..10 {
+            let mut overlay = Overlay::default();
+            overlay.put(b"a", /* revision */ 1, &vec![0; POOL_BYTES_MAX / 8]);
+            pool.take_back(overlay);
+        }
+        let kept_bytes: usize = pool
+            .0
+            .lock()
+            .overlays
+            .iter()
+            .map(Overlay::capacity_bytes)
+            .sum();
+        assert!(kept_bytes <= POOL_BYTES_MAX);
+
+        let mut overlay = Overlay::default();
+        pool.lend_to(&mut overlay);
+        assert!(overlay.capacity_bytes() > POOL_BYTES_MAX / 8);
+        assert_eq!(contents(&mut overlay), []);
+        overlay.delete(b"b", /* revision */ 2);
+        pool.lend_to(&mut overlay);
+        assert_eq!(contents(&mut overlay), [(b"b".to_vec(), None)]);
     }
 
     #[test]
