@@ -422,7 +422,7 @@ export class EntrySizes {
     const used = this.#last - index + 1;
     // Shrink a ring that is at most 1/8 full, such as one that grew while a follower was unreachable. A quarter of the
     // size leaves it at most half full, which avoids repeated resizing.
-    if (this.#totals.length > SLOTS_MIN && used * 8 <= this.#totals.length) this.#resize(this.#totals.length / 4);
+    while (this.#totals.length > SLOTS_MIN && used * 8 <= this.#totals.length) this.#resize(this.#totals.length / 4);
   }
 
   bytesOf(index: number): number {

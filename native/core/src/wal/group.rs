@@ -15,8 +15,8 @@ use super::queue::QueuedRecord;
 use super::types::{Base, Chunk, Damage, DurableGroup, GroupState, GroupStatus, HardState};
 use crate::record::Header;
 
-/// The capacity that an empty tail keeps for normal traffic. The memory of a larger burst is freed.
-const EMPTY_TAIL_CAPACITY: usize = 1024;
+/// The capacity that `shrink_if_nearly_empty` keeps for normal traffic.
+const RETAINED_ENTRIES: usize = 1024;
 
 /// The position of a record on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -313,6 +313,8 @@ impl GroupLog {
         let disk_only_count = self.slots.len() - self.tail.len();
         self.tail.drain(..dropped.saturating_sub(disk_only_count));
         self.slots.drain(..dropped);
+        shrink_if_nearly_empty(&mut self.tail);
+        shrink_if_nearly_empty(&mut self.slots);
         self.compacted_index = index;
         while self
             .term_runs
@@ -360,9 +362,9 @@ impl GroupLog {
 
     /// Discards all entries and makes the log start after (`index`, `term`).
     pub fn reset_to(&mut self, index: u64, term: u64) {
-        self.slots.clear();
+        self.slots = VecDeque::new();
         self.term_runs.clear();
-        self.tail.clear();
+        self.tail = VecDeque::new();
         (self.compacted_index, self.compacted_term) = (index, term);
     }
 
@@ -375,9 +377,7 @@ impl GroupLog {
         {
             self.tail.pop_front();
         }
-        if self.tail.is_empty() {
-            self.tail.shrink_to(EMPTY_TAIL_CAPACITY);
-        }
+        shrink_if_nearly_empty(&mut self.tail);
     }
 
     /// Returns records `from..=to` from the tail, and the index of the last one returned. Records
@@ -466,5 +466,32 @@ impl GroupLog {
             conf_records: self.conf_records.clone(),
             damage: self.damage.clone(),
         }
+    }
+}
+
+/// Frees the capacity of a nearly empty queue. An idle group would otherwise keep the memory of its
+/// longest log. A busy log rarely gets this short, so it need not grow again after each compaction.
+fn shrink_if_nearly_empty<T>(queue: &mut VecDeque<T>) {
+    if queue.len() <= RETAINED_ENTRIES / 2 {
+        queue.shrink_to(RETAINED_ENTRIES);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_compacted_log_frees_the_memory_of_its_entries() {
+        let mut log = GroupLog::default();
+        let slot = Slot::Durable(Location::new(
+            /* segment */ 1, /* offset */ 0, /* length */ 64,
+        ));
+        for index in 1..=100_000 {
+            log.push(index, /* term */ 1, slot);
+        }
+        log.compact(99_990);
+        assert_eq!(log.last_index(), 100_000);
+        assert_eq!(log.slots.capacity(), RETAINED_ENTRIES);
     }
 }
