@@ -15,7 +15,6 @@ import { LOG_TIME_STEP_MS_MAX } from './log-clock.js';
 import { type BufferPool, Slab } from './staging.js';
 import type { StagingArea } from './staging-area.js';
 
-const NO_RECORD_INFO = new Float64Array(0);
 const KINDS: ReadonlySet<number> = new Set(Object.values(RECORD_KINDS));
 /**
  * The largest allowed gap between the revisions of consecutive entries. Gaps have two causes. Restoring a cluster from
@@ -23,6 +22,12 @@ const KINDS: ReadonlySet<number> = new Set(Object.values(RECORD_KINDS));
  * others.
  */
 export const REVISIONS_SKIPPED_MAX = 2 ** 33;
+
+/**
+ * The header fields that the storage engine has decoded: `RECORD_INFO_LENGTH` numbers per record. It is valid only
+ * during one call of `accept`, so all replicas share it, and an idle one keeps no array of its own.
+ */
+let recordInfo = new Float64Array(0);
 
 /** The end of a log. The next record must not have a lower log time or revision. */
 export interface LogEnd {
@@ -47,8 +52,6 @@ export class InboundAppends {
   readonly #stagingArea: StagingArea;
   /** Describes this version of eraft, to detect configurations that need a newer one. */
   readonly #build: BuildInfo;
-  /** The header fields that the storage engine has decoded: `RECORD_INFO_LENGTH` numbers per record. */
-  #recordInfo = NO_RECORD_INFO;
 
   constructor(log: LogStore, stagingArea: StagingArea, build: BuildInfo, bufferPool: BufferPool) {
     this.#slab = new Slab(bufferPool);
@@ -75,15 +78,14 @@ export class InboundAppends {
     const count = message.last - message.index;
     if (count > (end - start) / RECORD_HEADER_BYTES)
       throw malformed(`append claims ${count} records but has only ${end - start} bytes`);
-    if (this.#recordInfo.length < count * RECORD_INFO_LENGTH)
-      this.#recordInfo = new Float64Array(2 * count * RECORD_INFO_LENGTH);
+    if (recordInfo.length < count * RECORD_INFO_LENGTH) recordInfo = new Float64Array(2 * count * RECORD_INFO_LENGTH);
     const offset = this.#slab.allocate(end - start);
     this.#slab.bytes.set(framePayload.subarray(start, end), offset);
     const validCount = this.#log.inspectRecords(
       this.#slab.bytes,
       offset,
       this.#slab.used,
-      this.#recordInfo.subarray(0, count * RECORD_INFO_LENGTH),
+      recordInfo.subarray(0, count * RECORD_INFO_LENGTH),
     );
     if (validCount !== count) throw malformed(`append claims ${count} records but ${validCount} are valid`);
     const { index: prevIndex, logTerm: prevTerm } = message;
@@ -137,7 +139,7 @@ export class InboundAppends {
     lowerBound: LogEnd,
     upperBound: LogEnd,
   ): LogEnd & { kind: number; bytes: number } {
-    const field = (fieldOffset: number): number => this.#recordInfo[i * RECORD_INFO_LENGTH + fieldOffset] ?? 0;
+    const field = (fieldOffset: number): number => recordInfo[i * RECORD_INFO_LENGTH + fieldOffset] ?? 0;
     const record = {
       index: field(RECORD_INFO.index),
       term: field(RECORD_INFO.term),
