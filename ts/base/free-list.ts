@@ -16,6 +16,14 @@ export class FreeList<T> {
     return buffer;
   }
 
+  /** Like `take`, but searches for a buffer of at least `bytes`. Takes time linear in the number of buffers. */
+  takeAtLeast(bytes: number): T | undefined {
+    const index = this.#buffers.findLastIndex((buffer) => this.#sizeOf(buffer) >= bytes);
+    if (index < 0) return undefined;
+    this.#buffers.push(...this.#buffers.splice(index, 1));
+    return this.take();
+  }
+
   add(buffer: T): void {
     const bytes = this.#bytes + this.#sizeOf(buffer);
     if (bytes > this.#bytesMax) return;

@@ -110,3 +110,11 @@ test('a record that overwrites entries may have a lower time and revision, but h
   // If the log lacks the preceding entry, the bounds are not checked, because the Raft core rejects the append.
   receive({ time: 2 ** 50, firstRevision: 2 ** 50 }, longerLog, /* hasPrevEntry */ false);
 });
+
+test('a large append reuses a large pooled buffer, even if smaller ones were released after it', () => {
+  const pool = new BufferPool();
+  const [large, ...small] = [pool.acquire(1_000_000), pool.acquire(100), pool.acquire(100)];
+  for (const buffer of [large, ...small]) pool.release(buffer);
+  assert.equal(pool.acquire(900_000), large);
+  assert.notEqual(pool.acquire(900_000), large);
+});

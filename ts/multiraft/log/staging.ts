@@ -20,10 +20,14 @@ const POOL_BYTES_MAX = 16 * 1024 * 1024;
 export class BufferPool {
   readonly #free = new FreeList<Uint8Array>(POOL_BYTES_MAX, (buffer) => buffer.length);
 
-  /** Returns a buffer of at least `bytes`. A pooled buffer that is too small is left to the garbage collector. */
+  /**
+   * Returns a buffer of at least `bytes`. If the last pooled buffer is too small, it is left to the garbage collector,
+   * and the others are searched. Without that search, rare large appends would fill the pool with large buffers.
+   */
   acquire(bytes: number): Uint8Array {
     const pooled = this.#free.take();
-    return pooled !== undefined && pooled.length >= bytes ? pooled : new Uint8Array(Math.max(bytes, BUFFER_BYTES));
+    if (pooled !== undefined && pooled.length >= bytes) return pooled;
+    return this.#free.takeAtLeast(bytes) ?? new Uint8Array(Math.max(bytes, BUFFER_BYTES));
   }
 
   release(buffer: Uint8Array): void {
