@@ -119,6 +119,7 @@ export class EnduranceRun {
       const machine = this.#chooseMachine(cluster.machines.slice(name in FATAL_EVENTS ? 1 : 0));
       const role = machine.id === adminClient.leader?.id ? ' (leader)' : '';
       await this.#event(`node ${machine.id}${role} ${name}`, () => event(this.#context, machine));
+      this.#resources.sampleMemoryWithGarbage();
     }
     const healedAtMs = Date.now();
     await this.#step('wait for a new job to complete', () => this.#jobs.waitForProgress());

@@ -39,18 +39,26 @@ export class Resources {
   readonly #report: Report;
   readonly #startedAt = performance.now();
   readonly #samples: Record<(typeof SERIES)[number][0] | 'fdCount', number>[] = [];
+  readonly #memoryWithGarbageInRound: number[] = [];
 
   constructor(cluster: EnduranceCluster, report: Report) {
     this.#cluster = cluster;
     this.#report = report;
   }
 
+  /** The garbage varies by 150 MiB between collections, so a round reports the median of several samples. */
+  sampleMemoryWithGarbage(): void {
+    this.#memoryWithGarbageInRound.push(privateBytesOf(this.#cluster.machines[0]?.server?.pid ?? 0));
+  }
+
+  /** Samples all resources at the end of a round. */
   async sample(): Promise<void> {
+    this.sampleMemoryWithGarbage();
     const { machines } = this.#cluster;
     const sampled = machines[0] as Machine;
     const pid = sampled.server?.pid ?? 0;
     const sizes = {
-      nodeMemoryWithGarbage: privateBytesOf(pid),
+      nodeMemoryWithGarbage: median(this.#memoryWithGarbageInRound.splice(0)),
       nodeMemory: await this.#cluster.retainedBytes(sampled),
       clientMemory: retainedBytes(),
       clientRss: process.memoryUsage.rss(),
