@@ -249,7 +249,9 @@ impl Store {
         let database = is_written.then_some(&*self.database);
         let stored = StoredRows::new(database, &self.row_cache, mode.no_slowdown, observer);
         let timers_start = state.timers.writes().len();
-        self.apply_states.overlay_pool.lend_to(&mut state.overlay);
+        self.apply_states
+            .overlay_pool
+            .acquire_into(&mut state.overlay);
         let executor = Executor::new(group, state, stored, mode, &self.limits, limits);
         let result = executor.execute(records, results);
         self.apply_states
@@ -360,7 +362,7 @@ impl Store {
             .set_open_bytes(&shared, state.memory_bytes());
         drop(state); // execution may continue while the rows are encoded
         closed.add_rows(&overlay, batch);
-        self.apply_states.overlay_pool.take_back(overlay);
+        self.apply_states.overlay_pool.release(overlay);
         writer.closed_batches.push(closed);
     }
 

@@ -411,7 +411,7 @@ fn hash(key: &[u8]) -> u64 {
     PROCESS_HASHER.hash(key)
 }
 
-/// Empty overlays whose memory is reused. A group borrows one for each apply batch. If it kept its
+/// Empty overlays whose memory is reused. A group takes one for each apply batch. If it kept its
 /// own, the node's memory would grow until every group held that of its largest batch.
 #[derive(Default)]
 pub(in crate::store) struct OverlayPool(Mutex<SpareOverlays>);
@@ -423,8 +423,8 @@ struct SpareOverlays {
 }
 
 impl OverlayPool {
-    /// Replaces `overlay` with the one that was returned last, unless it is already in use.
-    pub fn lend_to(&self, overlay: &mut Overlay) {
+    /// Replaces `overlay` with the one that was released last, unless it is already in use.
+    pub fn acquire_into(&self, overlay: &mut Overlay) {
         if overlay.capacity_bytes() > 0 {
             return;
         }
@@ -434,7 +434,7 @@ impl OverlayPool {
     }
 
     /// Clears and keeps `overlay`, or frees it if it does not fit.
-    pub fn take_back(&self, mut overlay: Overlay) {
+    pub fn release(&self, mut overlay: Overlay) {
         overlay.clear();
         let bytes = overlay.capacity_bytes();
         let mut spare = self.0.lock();
@@ -478,12 +478,12 @@ mod tests {
     }
 
     #[test]
-    fn the_pool_lends_empty_overlays_and_keeps_only_those_that_fit() {
+    fn the_pool_returns_empty_overlays_and_keeps_only_those_that_fit() {
         let pool = OverlayPool::default();
         for _ in 0..10 {
             let mut overlay = Overlay::default();
             overlay.put(b"a", /* revision */ 1, &vec![0; POOL_BYTES_MAX / 8]);
-            pool.take_back(overlay);
+            pool.release(overlay);
         }
         let kept_bytes: usize = pool
             .0
@@ -495,11 +495,11 @@ mod tests {
         assert!(kept_bytes <= POOL_BYTES_MAX);
 
         let mut overlay = Overlay::default();
-        pool.lend_to(&mut overlay);
+        pool.acquire_into(&mut overlay);
         assert!(overlay.capacity_bytes() > POOL_BYTES_MAX / 8);
         assert_eq!(contents(&mut overlay), []);
         overlay.delete(b"b", /* revision */ 2);
-        pool.lend_to(&mut overlay);
+        pool.acquire_into(&mut overlay);
         assert_eq!(contents(&mut overlay), [(b"b".to_vec(), None)]);
     }
 
