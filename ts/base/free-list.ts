@@ -30,4 +30,9 @@ export class FreeList<T> {
     this.#bytes = bytes;
     this.#buffers.push(buffer);
   }
+
+  clear(): void {
+    this.#buffers.length = 0;
+    this.#bytes = 0;
+  }
 }

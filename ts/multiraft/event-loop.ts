@@ -238,6 +238,7 @@ export class EventLoop {
     for (const task of [descriptorBroadcast, partitionDetector, consistencyChecker, links, slowLeaderDetector])
       task.tick(now);
     wallClocks.tick();
+    this.#components.bufferPool.tick(now);
     if (now >= this.#nextForgetAt) this.#forgetRemovedPeers(now);
     this.#components.diskHealthLog.onRoom(scheduler.progress);
   }

@@ -118,3 +118,15 @@ test('a large append reuses a large pooled buffer, even if smaller ones were rel
   assert.equal(pool.acquire(900_000), large);
   assert.notEqual(pool.acquire(900_000), large);
 });
+
+test('the pool keeps a buffer from one tick to the next, but not for a minute', () => {
+  const pool = new BufferPool();
+  pool.tick(0);
+  const buffer = pool.acquire(1_000_000);
+  const isPooledAt = (now: number): boolean => {
+    pool.release(buffer);
+    pool.tick(now);
+    return pool.acquire(100) === buffer;
+  };
+  assert.deepEqual([50, 60_000, 60_050].map(isPooledAt), [true, false, true]);
+});

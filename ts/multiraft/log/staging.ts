@@ -15,10 +15,12 @@ export function recordBytes(payloadBytes: number): number {
 const BUFFER_BYTES = 16 * 1024;
 /** The maximum total size of the buffers that the pool keeps for reuse. */
 const POOL_BYTES_MAX = 16 * 1024 * 1024;
+const POOL_CLEAR_INTERVAL_MS = 60_000;
 
 /** Reusable buffers for `Slab`. A slab returns its buffer when it is cleared, so an idle replica holds none. */
 export class BufferPool {
   readonly #free = new FreeList<Uint8Array>(POOL_BYTES_MAX, (buffer) => buffer.length);
+  #nextClearAt = 0;
 
   /**
    * Returns a buffer of at least `bytes`. If the last pooled buffer is too small, it is left to the garbage collector,
@@ -32,6 +34,13 @@ export class BufferPool {
 
   release(buffer: Uint8Array): void {
     this.#free.add(buffer);
+  }
+
+  /** Empties the pool periodically. It would otherwise keep the buffers of its largest burst. */
+  tick(now: number): void {
+    if (now < this.#nextClearAt) return;
+    this.#nextClearAt = now + POOL_CLEAR_INTERVAL_MS;
+    this.#free.clear();
   }
 }
 
