@@ -56,10 +56,12 @@ const SMALL_COMPACTION_BYTES_MAX: u64 = 32 * MIB;
 /// writes do not stop and resume with each flush.
 const RESUME_MARGIN_DIVISOR: u64 = 32;
 
-/// The size of the data directory and the time, when `DiskSpace::probe_quota` last ran.
+/// What `DiskSpace::probe_quota` remembers between calls.
 #[derive(Default)]
 pub(crate) struct LastProbe {
+    /// The size of the data directory at the last probe that could open its file.
     used_bytes: u64,
+    /// The time of the last attempt.
     at_ms: u64,
 }
 
@@ -95,7 +97,7 @@ pub(crate) struct DiskSpace {
     /// True if the reserve file could not grow although the disk has room.
     is_allocation_failing: AtomicBool,
     /// True if the last probe may be wrong, or if the node has since had no room or has refused a
-    /// snapshot. It may have freed space by now, but would soon reach an outdated quota again.
+    /// snapshot. The node may have freed space by now, but would soon reach an outdated quota.
     should_probe_again: AtomicBool,
     /// True while the store cannot write because the disk is full. Applying entries is retried.
     store_full: AtomicBool,
@@ -201,7 +203,6 @@ impl DiskSpace {
         // first found on a full disk is measured once more.
         self.should_probe_again
             .store(is_full && !was_known, Ordering::Relaxed);
-        *last = LastProbe { used_bytes, at_ms };
         let dir = self.dir.path();
         let open = |mode| self.dir.fs().open(&dir.join(RESERVE_FILE), mode);
         // A quarter of the free space cannot fill the disk, so only a quota makes the probe fail.
@@ -209,6 +210,12 @@ impl DiskSpace {
             .clamp(PROBE_BYTES_MIN, PROBE_BYTES_MAX)
             .min(Space::of(dir).free_bytes / 4);
         let file = open(OpenMode::Write).or_else(|_| open(OpenMode::Create));
+        last.at_ms = at_ms;
+        // Only a probe that could not start is repeated at once. Any other may have left its
+        // space allocated.
+        if file.is_ok() {
+            last.used_bytes = used_bytes;
+        }
         let probed = file.and_then(|file| self.quota.probe(dir, &*file, bytes));
         self.should_probe_again
             .fetch_or(probed.is_err(), Ordering::Relaxed);
@@ -468,6 +475,25 @@ mod tests {
         disk_space.dir = real_dir;
         disk_space.probe_quota(&mut last_probe, 2 * PROBE_INTERVAL_MS);
         assert!(!disk_space.quota.is_known());
+    }
+
+    #[test]
+    fn a_probe_that_cannot_open_its_file_is_repeated_without_further_growth() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut disk_space = disk_space_with_base_reserve(dir.path());
+        let small_disk = Arc::new(MemoryFileSystem::new());
+        small_disk.set_capacity(Some(8 * MIB));
+        disk_space.dir = DataDir::new(small_disk.clone(), dir.path().to_path_buf());
+        (disk_space.store_bytes).store(2 * PROBE_STEP_BYTES_MIN, Ordering::Relaxed);
+        let mut last_probe = LastProbe::default();
+
+        // This probe cannot open the reserve file, because the directory is missing.
+        disk_space.probe_quota(&mut last_probe, /* at_ms */ 0);
+        assert!(!disk_space.quota.is_known());
+
+        small_disk.create_dir(dir.path()).unwrap();
+        disk_space.probe_quota(&mut last_probe, PROBE_INTERVAL_MS);
+        assert!(disk_space.quota.is_known());
     }
 
     #[test]
