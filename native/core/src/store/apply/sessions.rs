@@ -36,6 +36,8 @@ use std::hash::SipHasher;
 const SESSION_VERSION: u8 = 2;
 const SESSION_HEADER_BYTES: usize = 45;
 const APPLIED_BATCH_BYTES: usize = 13;
+/// The capacity, in batches, to which a session's nearly empty window shrinks.
+const RETAINED_WINDOW_BATCHES: usize = 16;
 
 /// The limit on one row of stored results, which must fit into a snapshot chunk.
 pub(super) const RESULT_ROW_BYTES_MAX: usize = 1280 * 1024;
@@ -126,6 +128,9 @@ impl Session {
         self.window.extend(&staged.added);
         let dropped = staged.acknowledged - self.acknowledged;
         self.window.drain(..dropped as usize);
+        if self.window.len() <= RETAINED_WINDOW_BATCHES / 2 {
+            self.window.shrink_to(RETAINED_WINDOW_BATCHES);
+        }
         self.owner = staged.owner;
         self.secret_hash = staged.secret_hash;
         self.sequence = staged.sequence;
