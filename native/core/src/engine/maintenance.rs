@@ -38,6 +38,8 @@ use crate::wal::Wal;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The WAL counts as idle after this long without a write.
 const LOG_IDLE_MS: u64 = 10_000;
+/// How often the store frees its spare buffers.
+const SPARE_BUFFERS_INTERVAL_MS: u64 = 60_000;
 
 /// Decides when maintenance is due, from what the other threads request and report.
 pub(crate) struct MaintenanceScheduler {
@@ -266,6 +268,7 @@ impl Maintainer {
     pub fn run(&self) {
         let mut last_log_write = LastLogWrite::default();
         let mut last_probe = LastProbe::default();
+        let mut buffers_freed_at_ms = self.clock.ms();
         while !self.health.stopped() {
             self.scheduler.wait_for_request(&self.health);
             if self.health.stopped() {
@@ -283,6 +286,10 @@ impl Maintainer {
             }
             if last_log_write.is_log_idle(self.wal.durable_seq(), self.clock.ms()) {
                 self.wal.delete_extra_spare();
+            }
+            if self.clock.ms() >= buffers_freed_at_ms + SPARE_BUFFERS_INTERVAL_MS {
+                buffers_freed_at_ms = self.clock.ms();
+                self.store.get().free_spare_buffers();
             }
             self.measure_compactions();
             self.disk_space

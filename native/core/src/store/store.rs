@@ -254,6 +254,10 @@ impl Store {
             .acquire_into(&mut state.overlay);
         let executor = Executor::new(group, state, stored, mode, &self.limits, limits);
         let result = executor.execute(records, results);
+        if result.is_err() && state.overlay.writes().is_empty() {
+            let unused = std::mem::take(&mut state.overlay);
+            self.apply_states.overlay_pool.release(unused);
+        }
         self.apply_states
             .set_open_bytes(&shared, state.memory_bytes());
         let cost = result?;
@@ -332,6 +336,17 @@ impl Store {
             self.close_apply_batch(writer, *group);
         }
         self.write_closed_batches(writer, no_slowdown)
+    }
+
+    /// Frees the buffers that are kept for the next apply batches and the next write, and that
+    /// would otherwise keep the size of the largest batches. Skips those that are in use.
+    pub fn free_spare_buffers(&self) {
+        self.apply_states.overlay_pool.clear();
+        // The write batch is still needed if its write has failed.
+        let spare = (self.writer.try_lock())
+            .filter(|writer| writer.closed_batches.is_empty())
+            .map(|mut writer| std::mem::take(&mut writer.write_batch));
+        drop(spare); // outside the lock
     }
 
     /// Closes the group's open apply batch, unless it is empty, and adds its writes to the write

@@ -110,8 +110,10 @@ fn a_failed_write_is_retried_before_later_ones() {
     let reads_a_key = db.append_to_log(&[Batch::new().put(b"m", b"3").append_to_value(b"l", b"3")]);
     assert_eq!(try_execute(&db, &reads_a_key), Err(StoreError::Busy));
 
+    db.store().free_spare_buffers(); // must keep both the failed write and the open apply batch
     assert_eq!(write(&db).index, 2);
     assert_eq!(db.value(b"l").unwrap(), b"1");
+    db.store().free_spare_buffers();
     let reply = try_execute(&db, &reads_a_key).unwrap();
     assert_eq!(reply.results, [CommandResult::ok(), new_length(2)]);
     write(&db);

@@ -379,10 +379,11 @@ impl Overlay {
             + self.range_tombstones.capacity() * size_of::<(Span, Span)>()
     }
 
-    /// Removes all writes, and keeps the capacity.
+    /// Removes all writes. Keeps the capacity, except what would not fit into an `OverlayPool`.
     fn clear(&mut self) {
         self.writes.clear();
         self.bytes.clear();
+        self.bytes.shrink_to(POOL_BYTES_MAX / 2);
         self.buffers.clear();
         self.index.clear();
         self.sorted_keys.clear();
@@ -412,7 +413,7 @@ fn hash(key: &[u8]) -> u64 {
 }
 
 /// Empty overlays whose memory is reused. A group takes one for each apply batch. If it kept its
-/// own, the node's memory would grow until every group held that of its largest batch.
+/// own, the node's memory would grow until every group held enough for its largest batch.
 #[derive(Default)]
 pub(in crate::store) struct OverlayPool(Mutex<SpareOverlays>);
 
@@ -423,7 +424,7 @@ struct SpareOverlays {
 }
 
 impl OverlayPool {
-    /// Replaces `overlay` with the one that was released last, unless it is already in use.
+    /// Gives `overlay` the memory that was released last, unless it already has memory.
     pub fn acquire_into(&self, overlay: &mut Overlay) {
         if overlay.capacity_bytes() > 0 {
             return;
@@ -442,6 +443,12 @@ impl OverlayPool {
             spare.capacity_bytes += bytes;
             spare.overlays.push(overlay);
         }
+    }
+
+    /// Frees all overlays in the pool.
+    pub fn clear(&self) {
+        let spare = std::mem::take(&mut *self.0.lock());
+        drop(spare); // outside the lock
     }
 }
 
@@ -501,6 +508,11 @@ mod tests {
         overlay.delete(b"b", /* revision */ 2);
         pool.acquire_into(&mut overlay);
         assert_eq!(contents(&mut overlay), [(b"b".to_vec(), None)]);
+
+        pool.clear();
+        let mut overlay = Overlay::default();
+        pool.acquire_into(&mut overlay);
+        assert_eq!(overlay.capacity_bytes(), 0);
     }
 
     #[test]
