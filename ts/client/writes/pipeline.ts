@@ -281,7 +281,7 @@ export class WritePipeline extends Pipeline {
 
   #resumeSending(): void {
     this.lastError = undefined;
-    // Under contention, a registration alone is no progress, so the delay keeps growing.
+    // While sessions are evicted before their first use, a registration is no progress, so the delay keeps growing.
     if (!this.#isSessionTableContended) this.resetBackoff();
     this.turn.scheduleEnd();
   }
