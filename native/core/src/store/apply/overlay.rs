@@ -379,7 +379,7 @@ impl Overlay {
             + self.range_tombstones.capacity() * size_of::<(Span, Span)>()
     }
 
-    /// Removes all writes. Keeps the capacity, except what would not fit into an `OverlayPool`.
+    /// Removes all writes. Keeps the capacity, but limits the arena to half of an `OverlayPool`.
     fn clear(&mut self) {
         self.writes.clear();
         self.bytes.clear();
