@@ -25,7 +25,7 @@ import { LeadershipTransfer } from './transfer.js';
  *
  * - pending: the previous change is incomplete, or the leader has not yet committed an entry in its term. Retry later.
  * - behind: a new voter is not a learner yet, or has not caught up. Retry later.
- * - no-quorum: fewer than a majority of the target voters are reachable.
+ * - no-quorum: fewer than a majority of the target voters can acknowledge entries.
  */
 export type ConfChangeRejection = 'pending' | 'behind' | 'no-quorum';
 
@@ -205,12 +205,14 @@ export class LeaderState {
     if (!hasCommittedInTerm || confs.index > commit || confs.current.isJoint) return 'pending';
     const newVoters = target.voters.filter((voter) => !confs.current.voters.includes(voter));
     if (!newVoters.every((voter) => this.isCaughtUp(voter))) return 'behind';
-    // `reachable` is initially true, so also require that the follower has responded to this leader.
-    const isReachable = (voter: ReplicaId) => {
+    // The change takes effect at once, and only the new quorum could undo it. So count only voters that have responded
+    // to this leader and can take entries now. `reachable` alone is initially true, and a snapshot may never arrive.
+    const canAcknowledge = (voter: ReplicaId) => {
       const follower = this.#followers.get(voter);
-      return voter === this.#config.id || (follower?.reachable === true && follower.positionKnown);
+      if (follower === undefined) return voter === this.#config.id;
+      return follower.reachable && follower.positionKnown && follower.state !== 'snapshot';
     };
-    if (new Majority(target.voters).voteResult(isReachable) !== 'won') return 'no-quorum';
+    if (new Majority(target.voters).voteResult(canAcknowledge) !== 'won') return 'no-quorum';
     return confs.current.transitionTo(target);
   }
 

@@ -118,7 +118,8 @@ export class Progress {
 
   /**
    * Whether the follower's position was established in this term. Until then `match` is only a lower bound, and an
-   * up-to-date follower of a new leader can appear to be far behind.
+   * up-to-date follower of a new leader can appear to be far behind. Also true once a snapshot is needed or forced,
+   * even without a response.
    */
   get positionKnown(): boolean {
     return this.#positionKnown;

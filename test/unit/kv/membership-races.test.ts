@@ -156,7 +156,11 @@ test('a new leader does not make a membership change whose quorum needs a member
   sim.runUntil(() => sim.leader() === liveFollower, 'the live follower to become leader');
   sim.runUntil(() => raft(sim, liveFollower).commit === raft(sim, liveFollower).lastIndex, 'its first commit');
   const voters = [crashedFollower, liveFollower];
-  assert.equal(raft(sim, liveFollower).planConfChange({ voters, learners: [] }), 'no-quorum');
+  const plan = () => raft(sim, liveFollower).planConfChange({ voters, learners: [] });
+  assert.equal(plan(), 'no-quorum');
+  // A forced snapshot sets the member's position without a response.
+  raft(sim, liveFollower).forceSnapshot(crashedFollower);
+  assert.equal(plan(), 'no-quorum');
   assert.equal(
     errorCodeOrKind(client.call(liveFollower, membersFrame({ type: 'remove', id: leader }, 3_000))),
     'ERAFT_BAD_REQUEST',

@@ -61,6 +61,16 @@ describe('a leader that has compacted entries that a follower needs', () => {
     assert.equal(cluster.replica(3).applied, 6);
   });
 
+  test('delays a membership change whose quorum needs that follower until it has installed the snapshot', () => {
+    const cluster = clusterWithFollowerNeedingSnapshot();
+    const isRefused = (voters: number[]) => cluster.raft(1).planConfChange({ voters, learners: [] }) === 'no-quorum';
+    const targets = [[3], [1, 3], [1, 2]];
+    assert.deepEqual(targets.map(isRefused), [true, true, false]);
+    assert.ok(cluster.replica(1).offerSnapshot(3));
+    cluster.stabilize();
+    assert.deepEqual(targets.map(isRefused), [false, false, false]);
+  });
+
   test("requests a new snapshot after a failure, but only after the follower's next reply (SnapshotFailure, SnapshotAbort)", () => {
     const cluster = clusterWithFollowerNeedingSnapshot();
     cluster.replica(1).snapshotRequests.clear();
