@@ -52,6 +52,18 @@ async function writeAndCompact(harness: ShardedHarness, key: string, count: numb
   await harness.runFor(2_000);
 }
 
+/** Delays the compactions of a node's logs until the returned function is called. */
+function stopCompaction({ sim }: ShardedHarness, node: number): () => void {
+  const log = sim.node(node).storage?.log ?? assert.fail();
+  const delayed: Parameters<typeof log.compact>[] = [];
+  const delay: typeof log.compact = (...request) => void delayed.push(request);
+  const method = mock.method(log, 'compact', delay).mock;
+  return () => {
+    method.restore();
+    for (const request of delayed) log.compact(...request);
+  };
+}
+
 /** Adds node 4 to the parent as a learner that is not promoted, and leaves node 2 down and behind the compacted log. */
 async function addLearnerWithoutNode2(harness: ShardedHarness): Promise<void> {
   const { cluster, sim } = harness;
@@ -78,23 +90,34 @@ async function damageSnapshotSource(harness: ShardedHarness, failure: { restore(
   await harness.runUntil(() => areRebuilt(harness, [1]), 'the rebuild', REPAIR_TIMEOUT_MS);
 }
 
+/**
+ * Starts to move the given shards to nodes 2 and 3, and leaves them in the joint configuration: node N needs a snapshot
+ * of shard N. The leader, node 1, compacts its log last, because it starts no change whose quorum needs a snapshot.
+ */
+async function stallMoves(harness: ShardedHarness, keyByShard: Record<number, string>): Promise<void> {
+  const shards = Object.keys(keyByShard).map(Number);
+  for (const shard of shards) {
+    dropEntries(harness, /* node */ shard, shard);
+    failSnapshots(harness, 1, shard);
+  }
+  const resumeCompaction = stopCompaction(harness, 1);
+  for (const key of Object.values(keyByShard)) await writeAndCompact(harness, key, 60);
+  for (const shard of shards) harness.cluster.move(shard, [2, 3], FORCE).catch(() => undefined);
+  const isJoint = (shard: number) => replicaOf(harness, 1, shard).latestConf.isJoint;
+  await harness.runUntil(() => shards.every(isJoint), 'the joint configurations');
+  resumeCompaction();
+  const needsSnapshot = (shard: number) => replicaOf(harness, 1, shard).needsSnapshot(/* node */ shard);
+  await harness.runUntil(() => shards.every(needsSnapshot), 'the compaction');
+  await harness.runFor(200);
+  assert.ok(shards.every(isJoint));
+}
+
 /** Interrupts the moves of both shards to nodes 2 and 3, which then cannot open their stores. */
 async function damageIncomingVoters(harness: ShardedHarness, leaderByShard: Record<number, number>): Promise<void> {
-  const { cluster, sim } = harness;
-  // Node 2 falls behind in shard 2, and node 3 in shard 3.
-  for (const id of [2, 3]) {
-    dropEntries(harness, id, /* group */ id);
-    failSnapshots(harness, 1, /* group */ id);
-  }
-  for (const key of '16') await writeAndCompact(harness, key, 60);
-  for (const shard of [2, 3]) cluster.move(shard, [2, 3], FORCE).catch(() => undefined);
-  const isJoint = (shard: number) => replicaOf(harness, 1, shard).latestConf.isJoint;
-  await harness.runUntil(() => [2, 3].every(isJoint), 'the joint configurations');
-  await harness.runFor(200);
-  for (const id of [2, 3]) assert.ok(replicaOf(harness, 1, /* group */ id).needsSnapshot(id));
+  await stallMoves(harness, { [PARENT]: '1', [OTHER_SHARD]: '6' });
   using _ = holdMessages(({ type }) => type === 'copyRequest');
   await harness.crash(1, 2, 3);
-  for (const id of [2, 3]) sim.node(id).damageStore('manifest');
+  for (const id of [2, 3]) harness.sim.node(id).damageStore('manifest');
   await harness.start(1, 2, 3);
   for (const [shard, node] of Object.entries(leaderByShard)) await elect(harness, node, Number(shard));
 }
@@ -259,12 +282,8 @@ const ENDS_BY_ITSELF: Record<string, (harness: ShardedHarness) => Promise<unknow
   'both incoming voters of two moves are damaged and have fallen behind, and the outgoing voter leads': (harness) =>
     damageIncomingVoters(harness, { 2: 1, 3: 1 }),
   async 'a damaged incoming voter is elected during a move, and the other one needs a snapshot'(harness) {
-    dropEntries(harness, 2, PARENT);
-    failSnapshots(harness, 1, PARENT);
-    await writeAndCompact(harness, '1', 60);
-    harness.cluster.move(PARENT, [2, 3], FORCE).catch(() => undefined);
-    await harness.runUntil(() => replicaOf(harness, 3, PARENT).latestConf.isJoint, 'the joint configuration');
-    await harness.runFor(200);
+    await stallMoves(harness, { [PARENT]: '1' });
+    assert.ok(replicaOf(harness, 3, PARENT).latestConf.isJoint);
     await harness.crash(1, 2, 3);
     harness.sim.node(3).damageStore('manifest');
     await harness.start(1, 2, 3);
@@ -294,9 +313,6 @@ const STORES = { 'partly readable': KEY_2, unreadable: 'manifest' } as const;
 
 /** The logs stay below their size limit, but a requested compaction leaves few entries. */
 const SHORT_TRAILING_LOG = { ...SMALL_LOG, limits: { trailingLogBytes: 4 * KiB } };
-
-const stopCompaction = ({ sim }: ShardedHarness, node: number) =>
-  mock.method(sim.node(node).storage?.log ?? assert.fail(), 'compact', () => undefined);
 
 /**
  * Lets node 1 compact entries that node 2 keeps, while node 3 is down. Then starts these three nodes, the first two with
