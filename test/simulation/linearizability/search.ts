@@ -76,17 +76,21 @@ interface Frame {
 
 /**
  * Searches one partition. Most orders need at most one unknown write in a row, so longer runs are tried only after that
- * fails.
+ * fails. Such a failure can be expensive to prove, so an attempt that has left out a run gets only half of the steps
+ * that remain then. An unfinished search reports the longest prefix of any attempt.
  *
  * @param stepsMax - The number of model evaluations after which the search gives up.
  */
 export function search(model: Model, { keys, tasks }: Partition, stepsMax: number): SearchResult {
   let steps = 0;
+  let furthest: SearchResult | undefined;
   for (let unusedWritesMax = 1; ; unusedWritesMax *= 2) {
     const attempt = new Search(model, keys, tasks, { stepsMax: stepsMax - steps, unusedWritesMax });
     const result = attempt.run();
     steps += result.steps;
-    if (result.outcome !== 'illegal' || !attempt.wasTruncated) return { ...result, steps };
+    if (furthest === undefined || result.prefix.length > furthest.prefix.length) furthest = result;
+    if (result.outcome === 'legal' || !attempt.wasTruncated)
+      return { ...(result.outcome === 'unfinished' ? furthest : result), outcome: result.outcome, steps };
   }
 }
 
@@ -125,6 +129,7 @@ class Search {
   /** The position in `#byRevision` of the next write to take. */
   #nextRevisionRank = 0;
   #steps = 0;
+  #stepsMax: number;
   #wasTruncated = false;
   #requiredTaken = 0;
   readonly #requiredTotal: number;
@@ -135,6 +140,7 @@ class Search {
     this.#model = model;
     this.#tasks = tasks;
     this.#bounds = bounds;
+    this.#stepsMax = bounds.stepsMax;
     this.#events = new EventList(tasks);
     this.#byRevision = [...tasks.keys()]
       .filter((taskIndex) => model.hasGlobalRevisions && this.#revisionOf(taskIndex) > 0)
@@ -152,7 +158,7 @@ class Search {
     this.#requiredTotal = tasks.filter((task) => task.effectiveBy !== Number.POSITIVE_INFINITY).length;
   }
 
-  /** Whether `unusedWritesMax` pruned any branch. If so, an illegal outcome is not final. */
+  /** Whether `unusedWritesMax` pruned any branch. If so, only a legal outcome is final. */
   get wasTruncated(): boolean {
     return this.#wasTruncated;
   }
@@ -163,7 +169,7 @@ class Search {
       const frame = this.#frames.at(-1);
       if (frame === undefined) return this.#result('illegal');
       const next = this.#advance(frame);
-      if (this.#steps > this.#bounds.stepsMax) return this.#result('unfinished');
+      if (this.#steps > this.#stepsMax) return this.#result('unfinished');
       if (next === null) this.#backtrack(frame);
       else if (this.#enter(next.state, next.unusedWrites)) return this.#result('legal');
     }
@@ -196,6 +202,7 @@ class Search {
     }
     if (!isMovable) return stillUnused;
     if (stillUnused.length < this.#bounds.unusedWritesMax) return [...stillUnused, taskIndex];
+    if (!this.#wasTruncated) this.#stepsMax -= (this.#stepsMax - this.#steps) / 2;
     this.#wasTruncated = true;
     return null;
   }

@@ -297,3 +297,16 @@ test('many unknown writes do not cause an exponential search', () => {
   assert.ok(verdict.ok, explain(verdict));
   assert.ok(verdict.steps < 20_000, `${verdict.steps} steps`);
 });
+
+test('two unknown writes in a row are tried before all orders without such a run are ruled out', () => {
+  // Each read of `n` may follow any of the increments, which gives an exponential number of orders.
+  const unknownIncrements = Array.from({ length: 20 }, (_, i) => by(i, 2).increment('n', 2 ** i));
+  const reads = Array.from({ length: 20 }, (_, i) =>
+    by(99, 10 + 2 * i, 11 + 2 * i).transact([{ key: 'n', exists: true }], [{ put: 'k', value: 'v' }], {}),
+  );
+  const run = ['a', 'b'].map((key, i) => by(50 + i, 100).increment(key, 1));
+  const lastRead = by(99, 101, 102).getMany({ a: '1', b: '1', k: 'v' });
+  const history = [by(99, 0, 1).put('n', '0', {}), ...unknownIncrements, ...reads, ...run, lastRead];
+  const verdict = checkHistory(history, { stepsMax: 20_000 });
+  assert.ok(verdict.ok, explain(verdict));
+});
