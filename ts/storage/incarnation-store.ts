@@ -20,8 +20,8 @@ export interface IncarnationStore {
   /** Replaces the membership record. The write is asynchronous, and is retried until it succeeds. */
   setMembershipRecord(record: Uint8Array): void;
   /**
-   * Marks the directory as possibly rolled back. Later starts report it as damaged, until the node has received its log
-   * again and calls `Storage.setRepaired`. The write is asynchronous, and is retried until it succeeds.
+   * Marks the directory as possibly rolled back. Later starts report each present group as damaged, until it is removed
+   * or `Storage.setRepaired` is called for it. The write is asynchronous, and is retried until it succeeds.
    */
   setRollbackSuspected(reason: string): void;
 }

@@ -5,6 +5,7 @@ import { test } from 'node:test';
 import { loadAddon } from '../../../ts/storage/native.js';
 import { errorCodeOrKind, putFrame, readFrame } from '../../support/simulated/frames.js';
 import {
+  base64,
   pauseApply,
   replicaOn,
   requestPlacement,
@@ -135,6 +136,32 @@ test('a node rolled back to before a move does not recreate its replica as a vot
     sim.node(rolledBack).multiRaft?.cluster.isRepairingLog === false || replicaOn(sim, rolledBack, SHARD) !== undefined;
   await runUntilAsync(sim, isRepairedOrRecreated, 'the meta group replica to be repaired');
   await assertWriteSurvivesLeaderCrash(sim, members);
+});
+
+test('a restart keeps a replica that was created after a rollback, while an older one is still lost', async () => {
+  await using sim = await Simulation.start({ seed: 946 });
+  const leader = sim.waitForLeader();
+  const [other = 0, rolledBack = 0] = sim.ids.filter((id) => id !== leader);
+  const stuckShard = SHARD + 1;
+  for (const key of ['', 'm']) await requestPlacement(sim, leader, { type: 'split', key: base64(key) });
+  await put(sim, leader, 'confirmed');
+  await requestPlacement(sim, leader, { type: 'move', shard: SHARD, nodes: [leader, other] });
+  // With two voters, this shard has no quorum to replace a lost replica.
+  await requestPlacement(sim, leader, { type: 'move', shard: stuckShard, nodes: [other, rolledBack] });
+  await copyDataDir(sim, rolledBack);
+  await sim.node(rolledBack).stop();
+  sim.node(rolledBack).rollBack();
+  await sim.start(rolledBack);
+  const isRepairing = (): boolean => sim.node(rolledBack).multiRaft?.cluster.isRepairingLog === true;
+  await runUntilAsync(sim, isRepairing, 'the rollback to be detected');
+  await runUntilAsync(sim, () => !isRepairing(), 'the repair to finish');
+  await runForAsync(sim, 100);
+  await requestPlacement(sim, leader, { type: 'move', shard: SHARD, nodes: [rolledBack] });
+
+  await sim.crash(rolledBack);
+  await sim.start(rolledBack);
+  await assertValue(sim, rolledBack, 'confirmed');
+  assert.deepEqual(sim.node(rolledBack).multiRaft?.cluster.replicaFaults, [{ shard: stuckShard, cause: 'lost' }]);
 });
 
 const SEGMENT_BYTES = 128 * 1024;

@@ -97,11 +97,7 @@ impl Core {
         let wal = Arc::new(opened.wal);
         let store = Arc::new(opened.store);
         let groups = Arc::new(opened.groups);
-        let incarnations = Arc::new(IncarnationsFile::new(
-            dir.clone(),
-            opened.incarnations,
-            &groups,
-        ));
+        let incarnations = Arc::new(IncarnationsFile::new(dir.clone(), opened.incarnations));
         let disk_space = Arc::new(DiskSpace::new(
             dir.clone(),
             wal.clone(),

@@ -593,8 +593,9 @@ impl EngineHandle {
     }
 
     /// Records that this data directory may have been rolled back, and so may have lost votes or
-    /// acknowledged entries. Every later start reports all groups as damaged, until `set_repaired`
-    /// has been called for each. Persisted in the background.
+    /// acknowledged entries. Every later start reports the present groups as damaged, until each is
+    /// repaired or removed. A start before the meta group is repaired adds all newer groups.
+    /// Persisted in the background.
     pub fn set_rollback_suspected(&self, reason: &str) -> Result<(), EngineError> {
         self.with_healthy_core(|core| {
             let damage = &core.store.damage;

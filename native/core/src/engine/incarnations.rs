@@ -6,7 +6,7 @@
 //! ```text
 //! 0       8         12      16              20              24
 //! | magic | version | count | record length | reason length | …
-//! | ids u64 … | membership record … | rollback reason … | crc32c |
+//! | ids u64 … | membership record … | rollback reason … | suspected groups u32 … | crc32c |
 //! ```
 //! Little-endian; `count` is the number of ids, and lengths are in bytes. A corrupt or missing file
 //! counts as empty, so peers treat the node as rolled back.
@@ -19,7 +19,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::data_dir::DataDir;
 use super::error::EngineError;
-use super::groups::Groups;
+use super::groups::{Groups, META_GROUP};
 use super::options::Options;
 use super::os_error::{io_error, unless_missing, write_error};
 use crate::bytes::{u32_at, u64_at};
@@ -42,9 +42,12 @@ pub struct Incarnations {
     /// This node's information about the other nodes, such as their latest incarnations. It is not
     /// a Raft configuration. TypeScript defines its format.
     pub membership_record: Vec<u8>,
-    /// The reason to suspect that this directory was rolled back. It is cleared once all Raft
-    /// groups have recovered the lost entries from their peers.
+    /// The reason to suspect that this directory was rolled back. It is cleared with the last of
+    /// `suspected_groups`.
     pub rollback_reason: Option<String>,
+    /// The groups whose logs may lack entries because of that rollback, until each is repaired or
+    /// removed.
+    suspected_groups: BTreeSet<u32>,
 }
 
 impl Incarnations {
@@ -84,6 +87,55 @@ impl Incarnations {
         incarnation >> RANDOM_BITS < oldest_counter || self.ids.contains(&incarnation)
     }
 
+    /// Suspects the meta group and `groups`, in addition to those that are suspected already.
+    pub(super) fn suspect_rollback(&mut self, reason: &str, groups: impl IntoIterator<Item = u32>) {
+        self.rollback_reason = Some(reason.to_owned());
+        self.suspected_groups.insert(META_GROUP);
+        self.suspected_groups.extend(groups);
+    }
+
+    /// Returns the reason to suspect that the group's log was rolled back, if there is one.
+    pub fn suspicion_of(&self, group: u32) -> Option<&String> {
+        let reason = self.rollback_reason.as_ref();
+        reason.filter(|_| self.suspected_groups.contains(&group))
+    }
+
+    // SAFETY: a node restarts while some of its replicas are still suspected of a rollback.
+    // Claim:   every replica that may lack an acknowledged entry is still suspected.
+    // Why:     a replica that was created after the detection can lack one only after another
+    //          rollback. The node detects that like the first, and suspects all groups again,
+    //          unless it is repairing the meta group. A start during that repair therefore
+    //          suspects all groups (`mark_suspected_groups` in open.rs).
+    // Assumes: the rollback is one that ts/multiraft/membership/incarnations.ts can detect.
+    // Tested:  the tests below, test/unit/kv/replica-creation.test.ts
+    /// Drops the suspected groups that a start has not found. While the meta group is suspected, or
+    /// the file names no group, adds all that it has found. Returns true if anything changed.
+    pub(super) fn update_suspected_groups(&mut self, mut found: BTreeSet<u32>) -> bool {
+        if self.rollback_reason.is_none() {
+            return false;
+        }
+        let suspected = &self.suspected_groups;
+        if suspected.is_empty() || suspected.contains(&META_GROUP) {
+            found.insert(META_GROUP);
+        } else {
+            // This start may have completed a removal that a crash had interrupted.
+            found.retain(|group| suspected.contains(group));
+        }
+        let has_changed = found != *suspected;
+        self.suspected_groups = found;
+        self.rollback_reason
+            .take_if(|_| self.suspected_groups.is_empty());
+        has_changed
+    }
+
+    /// Returns false if the group was not suspected.
+    fn clear_suspicion(&mut self, group: u32) -> bool {
+        let was_suspected = self.suspected_groups.remove(&group);
+        self.rollback_reason
+            .take_if(|_| was_suspected && self.suspected_groups.is_empty());
+        was_suspected
+    }
+
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = MAGIC.to_vec();
         let reason = self.rollback_reason.as_deref().unwrap_or_default();
@@ -94,6 +146,7 @@ impl Incarnations {
         bytes.extend(self.ids.iter().flat_map(|id| id.to_le_bytes()));
         bytes.extend(&self.membership_record);
         bytes.extend(reason.as_bytes());
+        bytes.extend(self.suspected_groups.iter().flat_map(|id| id.to_le_bytes()));
         bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
         bytes
     }
@@ -111,10 +164,13 @@ impl Incarnations {
             [12, 16, 20].map(|offset| u32_at(header, offset) as usize);
         let (ids, rest) = rest.split_at_checked(count * 8)?;
         let (record, rest) = rest.split_at_checked(record_length)?;
-        (rest.len() == reason_length).then(|| Incarnations {
+        let (reason, groups) = rest.split_at_checked(reason_length)?;
+        (groups.len() % 4 == 0).then(|| Incarnations {
             ids: ids.chunks_exact(8).map(|id| u64_at(id, 0)).collect(),
             membership_record: record.to_vec(),
-            rollback_reason: (!rest.is_empty()).then(|| String::from_utf8_lossy(rest).into_owned()),
+            rollback_reason: (!reason.is_empty())
+                .then(|| String::from_utf8_lossy(reason).into_owned()),
+            suspected_groups: groups.chunks_exact(4).map(|id| u32_at(id, 0)).collect(),
         })
     }
 }
@@ -144,18 +200,14 @@ pub(crate) struct IncarnationsFile {
     dir: DataDir,
     /// Serializes the writes of the maintenance thread, the snapshot thread and JavaScript threads.
     file_lock: Mutex<()>,
-    /// The groups whose logs have not been restored from their peers since this start. It begins
-    /// with all groups, and matters only while a rollback is suspected.
-    unrepaired_groups: Mutex<BTreeSet<u32>>,
     contents: Mutex<Incarnations>,
 }
 
 impl IncarnationsFile {
-    pub fn new(dir: DataDir, contents: Incarnations, groups: &Groups) -> Self {
+    pub fn new(dir: DataDir, contents: Incarnations) -> Self {
         Self {
             dir,
             contents: Mutex::new(contents),
-            unrepaired_groups: Mutex::new(groups.ids().into_iter().collect()),
             file_lock: Default::default(),
         }
     }
@@ -172,24 +224,20 @@ impl IncarnationsFile {
     }
 
     pub fn suspect_rollback(&self, reason: &str, groups: &Groups) {
-        self.unrepaired_groups.lock().extend(groups.ids());
-        self.lock().rollback_reason = Some(reason.to_owned());
+        self.lock().suspect_rollback(reason, groups.ids());
     }
 
-    /// Records that the group has been repaired or removed. When no unrepaired group remains,
-    /// durably clears the rollback suspicion.
+    /// Durably records that the group has been repaired or removed.
     ///
     /// @throws ERAFT_IO, ERAFT_DISK_FULL
     pub fn clear_rollback_suspicion(&self, group: u32) -> Result<(), EngineError> {
         let _file_lock = self.file_lock.lock();
-        let mut unrepaired_groups = self.unrepaired_groups.lock();
-        unrepaired_groups.remove(&group);
         // Clear the suspicion in a copy first, so that it remains if the write fails.
         let mut incarnations = self.lock().clone();
-        if unrepaired_groups.is_empty() && incarnations.rollback_reason.take().is_some() {
+        if incarnations.clear_suspicion(group) {
             let written = incarnations.write(self.dir.fs(), self.dir.path());
             written.map_err(|error| write_error(self.dir.path(), &error))?;
-            self.lock().rollback_reason = None;
+            self.lock().clear_suspicion(group);
         }
         Ok(())
     }
@@ -198,6 +246,30 @@ impl IncarnationsFile {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_start_suspects_new_groups_only_while_the_meta_group_is_suspected() {
+        // The groups that were suspected, that the start finds, and that are then suspected.
+        let cases: [[&[u32]; 3]; 5] = [
+            [&[META_GROUP, 2], &[META_GROUP, 2, 3], &[META_GROUP, 2, 3]],
+            [&[META_GROUP, 2], &[], &[META_GROUP]],
+            [&[2], &[META_GROUP, 2, 3], &[2]],
+            [&[2, 3], &[META_GROUP, 3], &[3]],
+            [&[2], &[META_GROUP, 3], &[]],
+        ];
+        for case in cases {
+            let [before, found, after] = case.map(|ids| BTreeSet::from_iter(ids.iter().copied()));
+            let saved = Incarnations {
+                rollback_reason: Some("an old copy".to_owned()),
+                suspected_groups: before.clone(),
+                ..Incarnations::default()
+            };
+            let mut started = Incarnations::decode(&saved.encode()).unwrap();
+            assert_eq!(started.update_suspected_groups(found), before != after);
+            assert_eq!(started.suspected_groups, after);
+            assert_eq!(started.rollback_reason.is_none(), after.is_empty());
+        }
+    }
 
     /// Goes beyond `INCARNATIONS_MAX`, which a crash-looping node can reach within an hour or two.
     #[test]

@@ -164,7 +164,7 @@ fn open_locked(
         store => store,
     };
     // Records this start, so that peers can detect a rollback to an older copy of the directory.
-    let incarnations = begin_incarnation(&*fs, &dir, options)?;
+    let mut incarnations = begin_incarnation(&*fs, &dir, options)?;
     let open_wal = |store: &Store| open_log(&fs, &dir, options, clock, subscribers, store);
     // Also completes operations that a crash has interrupted.
     let reconciled = store.and_then(|store| {
@@ -184,7 +184,10 @@ fn open_locked(
         }
         reconciled => reconciled?,
     };
-    let recovered = recover_groups(options, &wal, &store, logs, &incarnations)?;
+    let mut recovered = recover_groups(options, &wal, &store, logs)?;
+    if options.track_incarnations {
+        mark_suspected_groups(&*fs, &dir, &mut incarnations, &mut recovered);
+    }
     if recovered.iter().any(|group| group.log.damage.is_some()) {
         damage.update(|record| record.has_lost_log = true);
     }
@@ -210,7 +213,6 @@ fn recover_groups(
     wal: &Wal,
     store: &Store,
     mut logs: Vec<GroupState>,
-    incarnations: &Incarnations,
 ) -> Result<Vec<GroupRecovery>, EngineError> {
     // If corruption has left a log inconsistent with the store, make the log start after the
     // store's flushed index. Returns the groups whose log lacked the entry at that index.
@@ -219,15 +221,41 @@ fn recover_groups(
     let mut recovered = check_log_matches_store(&options.dir, store, logs)?;
     for group in &mut recovered {
         group.store_ahead = groups_with_store_ahead.contains(&group.log.group);
-        // If this directory is an older copy, every log may lack entries.
-        if let (None, Some(reason)) = (&group.log.damage, &incarnations.rollback_reason) {
-            group.log.damage = Some(Damage {
+    }
+    Ok(recovered)
+}
+
+/// Marks the logs as damaged that may lack entries because the directory is an older copy.
+fn mark_suspected_groups(
+    fs: &dyn FileSystem,
+    dir: &Path,
+    incarnations: &mut Incarnations,
+    recovered: &mut [GroupRecovery],
+) {
+    // A node that repairs its meta group may ignore the signs of a rollback
+    // (ts/multiraft/membership/admission.ts). A group without a mark was created during that
+    // repair, so it too may have been rolled back.
+    let meta_log = recovered.iter().find(|group| group.log.group == META_GROUP);
+    if let Some(damage) = meta_log.and_then(|group| group.log.damage.as_ref())
+        && recovered.iter().any(|group| group.log.damage.is_none())
+    {
+        incarnations.suspect_rollback(&damage.description, []);
+    }
+    if incarnations.update_suspected_groups(recovered.iter().map(|group| group.log.group).collect())
+    {
+        // Recovery may have filled the disk, and a failure here is safe. The write that clears the
+        // meta group's suspicion also stores the added groups. A removed group stays suspected
+        // until the next write, so at worst its next replica is replaced needlessly.
+        let _ = incarnations.write(fs, dir);
+    }
+    for GroupRecovery { log, .. } in recovered {
+        if let (None, Some(reason)) = (&log.damage, incarnations.suspicion_of(log.group)) {
+            log.damage = Some(Damage {
                 description: reason.clone(),
                 ..Damage::default()
             });
         }
     }
-    Ok(recovered)
 }
 
 /// Opens only the WAL, after `error` has shown that the store is damaged. Its files stay as they

@@ -290,3 +290,27 @@ fn a_removal_that_waited_for_disk_space_does_not_leave_the_disk_reported_as_full
         assert!(!engine.poll().disk_full);
     }
 }
+
+#[test]
+fn the_removal_of_a_replica_that_may_have_been_rolled_back_waits_for_disk_space() {
+    let suspected_engine = || {
+        let dir = DataDir::in_memory_with_small_buffers().in_repair_mode();
+        let engine = dir.open();
+        finish_scenario(&mut SplitScenario::without_flushes(), &engine);
+        engine.set_rollback_suspected("it is an old copy").unwrap();
+        engine.run_until_idle();
+        engine
+    };
+    let engine = suspected_engine();
+    let count = engine
+        .dir
+        .count_file_operations(|| remove(&engine).unwrap());
+
+    // The last file operation belongs to the write that clears the suspicion.
+    let engine = suspected_engine();
+    engine
+        .dir
+        .fail_nth_file_operation_from_now(count, Fault::Full);
+    remove(&engine).unwrap();
+    assert!(!engine.has_failed() && only_tombstone_remains(&engine));
+}

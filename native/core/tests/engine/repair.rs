@@ -290,3 +290,21 @@ fn repair_mode_does_not_change_an_intact_directory() {
     assert!(!was_log_discarded(&state));
     assert_eq!(engine.set_repaired(GROUP), Ok(()));
 }
+
+/// A repair can hide a rollback, after which a group that was created during it may lack entries.
+#[test]
+fn a_restart_during_a_repair_marks_new_groups_until_they_are_removed() {
+    const NEW_GROUP: u32 = 2;
+    let dir = stop_and_corrupt(engine_flushed_up_to(ENTRIES), /* seed */ 3);
+    let engine = dir.in_repair_mode().open();
+    assert!(engine.recovered_state().log.damage.is_some());
+    engine.save_conf(NEW_GROUP, 0, b"members").unwrap();
+    engine.run_until_idle();
+
+    let engine = engine.restart();
+    engine.set_repaired(GROUP).unwrap();
+    let engine = engine.restart();
+    let logs = engine.recovered_groups().iter().map(|group| &group.log);
+    let marks = Vec::from_iter(logs.map(|log| (log.group, log.damage.is_some())));
+    assert_eq!(marks, [(GROUP, false), (NEW_GROUP, true)]);
+}

@@ -45,6 +45,10 @@ pub(super) fn advance_removal(
     task: &mut RemoveTask,
 ) -> Result<Option<StepOutcome>, EngineError> {
     let group = task.group;
+    let wait_for_space = || {
+        lifecycle.disk_space.set_store_full(true);
+        Ok(Some(StepOutcome::RetryLater))
+    };
     task.stage = match task.stage {
         Stage::SuspendApply if !lifecycle.apply_queue.suspend(group) => {
             return Ok(Some(StepOutcome::RetryLater));
@@ -54,10 +58,7 @@ pub(super) fn advance_removal(
             let damage = &lifecycle.store.damage;
             damage.update(|record| record.add_tombstone(group, task.replica_id));
             match damage.save() {
-                Err(error) if error.code == ErrorCode::DiskFull => {
-                    lifecycle.disk_space.set_store_full(true);
-                    return Ok(Some(StepOutcome::RetryLater));
-                }
+                Err(error) if error.code == ErrorCode::DiskFull => return wait_for_space(),
                 saved => saved.map(|()| Stage::RemoveState)?,
             }
         }
@@ -88,9 +89,14 @@ pub(super) fn advance_removal(
         Stage::AwaitLogDurable(_) => {
             // A removed log needs no repair, so clear both marks that it may have lost entries:
             // WAL corruption, and the suspicion that the data directory is an older copy.
-            lifecycle.wal.clear_removed_group_damage(group)?;
-            lifecycle.incarnations.clear_rollback_suspicion(group)?;
-            Stage::Finish
+            let cleared = lifecycle
+                .wal
+                .clear_removed_group_damage(group)
+                .map_err(EngineError::from);
+            match cleared.and_then(|()| lifecycle.incarnations.clear_rollback_suspicion(group)) {
+                Err(error) if error.code == ErrorCode::DiskFull => return wait_for_space(),
+                cleared => cleared.map(|()| Stage::Finish)?,
+            }
         }
         Stage::Finish => {
             if let Err(error) = lifecycle.store.get().finish_removal(group) {
