@@ -257,12 +257,20 @@ export class SnapshotSender {
     }
   }
 
-  /** A member's request lapses during a short outage, so its transfer waits to resume until the progress timeout. */
+  /**
+   * A member's request lapses during a short outage, so its transfer waits to resume until the progress timeout. But a
+   * connected member may have got its state elsewhere, so its transfer ends if no other one could start.
+   */
   #onUnwanted(transfer: Transfer): void {
-    const { phase, wasRequested, lastProgressAt } = transfer;
+    const { to, phase, wasRequested, lastProgressAt } = transfer;
     const isResumable = wasRequested && 'snapshot' in phase && phase.kind !== 'delivered';
-    if (isResumable && this.#isRecent(lastProgressAt)) this.#interrupt(transfer);
+    const blocksOthers = this.#isConnected(to) && this.#options.snapshotTraffic.interrupted >= this.#viewsMax;
+    if (isResumable && !blocksOthers && this.#isRecent(lastProgressAt)) this.#interrupt(transfer);
     else this.#end(transfer);
+  }
+
+  get #viewsMax(): number {
+    return VIEWS_PER_STREAM_MAX * this.#options.limits.snapshotStreamsMax;
   }
 
   #isRecent(time: number): boolean {
@@ -309,8 +317,7 @@ export class SnapshotSender {
     const { to } = transfer;
     if (!this.#mayOffer(to) || snapshotTraffic.streams >= limits.snapshotStreamsMax) return;
     // Interrupted transfers resume without a free stream, so a link that keeps breaking must not multiply them.
-    if (snapshotTraffic.streams + snapshotTraffic.interrupted >= VIEWS_PER_STREAM_MAX * limits.snapshotStreamsMax)
-      return;
+    if (snapshotTraffic.streams + snapshotTraffic.interrupted >= this.#viewsMax) return;
     if (applier.applied < this.#snapshotIndexMin(to)) return;
     const opening: Phase = { kind: 'opening' };
     this.#setPhase(transfer, opening);
