@@ -27,6 +27,9 @@ enum Stage {
     AwaitLogDurable(u64),
     /// Records in the store that the log is gone, and drops the group's in-memory state.
     Finish,
+    /// Clears any suspicion that the group's log was rolled back, so that its next replica does not
+    /// inherit it. This comes last, because a rollback detected before `Finish` suspects the group.
+    ClearSuspicion,
 }
 
 impl RemoveTask {
@@ -87,13 +90,9 @@ pub(super) fn advance_removal(
             return Ok(Some(StepOutcome::RetryLater));
         }
         Stage::AwaitLogDurable(_) => {
-            // A removed log needs no repair, so clear both marks that it may have lost entries:
-            // WAL corruption, and the suspicion that the data directory is an older copy.
-            let cleared = lifecycle
-                .wal
-                .clear_removed_group_damage(group)
-                .map_err(EngineError::from);
-            match cleared.and_then(|()| lifecycle.incarnations.clear_rollback_suspicion(group)) {
+            // A removed log needs no repair, so clear any mark of WAL corruption.
+            let cleared = lifecycle.wal.clear_removed_group_damage(group);
+            match cleared.map_err(EngineError::from) {
                 Err(error) if error.code == ErrorCode::DiskFull => return wait_for_space(),
                 cleared => cleared.map(|()| Stage::Finish)?,
             }
@@ -107,7 +106,13 @@ pub(super) fn advance_removal(
             // No log is left to compact, but the request also makes the maintenance thread delete
             // the group's rows.
             lifecycle.maintenance.request_compaction(group);
-            return Ok(None);
+            Stage::ClearSuspicion
+        }
+        Stage::ClearSuspicion => {
+            return match lifecycle.incarnations.clear_rollback_suspicion(group) {
+                Err(error) if error.code == ErrorCode::DiskFull => wait_for_space(),
+                cleared => cleared.map(|()| None),
+            };
         }
     };
     Ok(Some(StepOutcome::Progress))
