@@ -130,7 +130,11 @@ impl Core {
             store,
             queues,
         };
-        builder.build(opened.dir_watch, opened.users, opened.lock)
+        let core = builder.build(opened.dir_watch, opened.users, opened.lock);
+        if opened.has_unsaved_incarnations {
+            core.maintenance.request_incarnations_write();
+        }
+        core
     }
 
     pub fn start_threads(self: &Arc<Self>) -> Result<Vec<JoinHandle<()>>, EngineError> {

@@ -63,6 +63,8 @@ pub(crate) struct OpenedDir {
     pub dir_watch: DirWatch,
     pub identity: Identity,
     pub incarnations: Incarnations,
+    /// True if `incarnations` has changes that could not be written to its file.
+    pub has_unsaved_incarnations: bool,
     pub users: UsersFile,
     pub groups: Groups,
     /// The size of the reserve file.
@@ -185,9 +187,12 @@ fn open_locked(
         reconciled => reconciled?,
     };
     let mut recovered = recover_groups(options, &wal, &store, logs)?;
-    if options.track_incarnations {
-        mark_suspected_groups(&*fs, &dir, &mut incarnations, &mut recovered);
-    }
+    // Recovery may have filled the disk, so a failed write does not stop the start. It is repeated
+    // in the background. That is safe, because the write that clears the meta group's suspicion
+    // also stores the added groups.
+    let has_unsaved_incarnations = options.track_incarnations
+        && mark_suspected_groups(&mut incarnations, &mut recovered)
+        && incarnations.write(&*fs, &dir).is_err();
     if recovered.iter().any(|group| group.log.damage.is_some()) {
         damage.update(|record| record.has_lost_log = true);
     }
@@ -198,6 +203,7 @@ fn open_locked(
         dir: DataDir::new(fs, dir),
         identity,
         incarnations,
+        has_unsaved_incarnations,
         groups: Groups::new(recovered.iter().map(group_from_recovery)),
         reserved_bytes: 0,
         wal,
@@ -226,12 +232,8 @@ fn recover_groups(
 }
 
 /// Marks the logs as damaged that may lack entries because the directory is an older copy.
-fn mark_suspected_groups(
-    fs: &dyn FileSystem,
-    dir: &Path,
-    incarnations: &mut Incarnations,
-    recovered: &mut [GroupRecovery],
-) {
+/// Returns true if the set of suspected groups has changed.
+fn mark_suspected_groups(incarnations: &mut Incarnations, recovered: &mut [GroupRecovery]) -> bool {
     // A node that repairs its meta group may ignore the signs of a rollback
     // (ts/multiraft/membership/admission.ts). A group without a mark was created during that
     // repair, so it too may have been rolled back.
@@ -241,13 +243,8 @@ fn mark_suspected_groups(
     {
         incarnations.suspect_rollback(&damage.description, []);
     }
-    if incarnations.update_suspected_groups(recovered.iter().map(|group| group.log.group).collect())
-    {
-        // Recovery may have filled the disk, and a failure here is safe. The write that clears the
-        // meta group's suspicion also stores the added groups. A removed group stays suspected
-        // until the next write, so at worst its next replica is replaced needlessly.
-        let _ = incarnations.write(fs, dir);
-    }
+    let found = recovered.iter().map(|group| group.log.group).collect();
+    let has_changed = incarnations.update_suspected_groups(found);
     for GroupRecovery { log, .. } in recovered {
         if let (None, Some(reason)) = (&log.damage, incarnations.suspicion_of(log.group)) {
             log.damage = Some(Damage {
@@ -256,6 +253,7 @@ fn mark_suspected_groups(
             });
         }
     }
+    has_changed
 }
 
 /// Opens only the WAL, after `error` has shown that the store is damaged. Its files stay as they

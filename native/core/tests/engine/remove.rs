@@ -346,3 +346,33 @@ fn a_rollback_that_is_detected_at_any_step_of_a_removal_does_not_outlast_it() {
         }
     }
 }
+
+#[test]
+fn a_start_that_completes_a_removal_clears_its_suspicion_once_the_disk_has_space() {
+    let dir_with_interrupted_removal = || {
+        let engine = suspected_engine();
+        for group in OTHER_GROUPS {
+            engine.set_repaired(group).unwrap();
+        }
+        start_removal(&engine);
+        while is_replica_in_rocksdb(&engine) {
+            engine.step().unwrap();
+        }
+        engine.cut_power(/* seed */ 1);
+        assert!(is_removed_group_suspected_on_disk(&engine.dir));
+        engine.dir.clone()
+    };
+    let dir = dir_with_interrupted_removal();
+    let operation_count = dir.count_file_operations(|| drop(dir.open()));
+
+    for operation in 1..=operation_count {
+        let dir = dir_with_interrupted_removal();
+        dir.fail_nth_file_operation_from_now(operation, Fault::Full);
+        let engine = dir.try_open().unwrap_or_else(|_| dir.open());
+        engine.run_until_idle();
+        assert!(
+            !is_removed_group_suspected_on_disk(&dir),
+            "operation {operation}"
+        );
+    }
+}
