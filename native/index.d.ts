@@ -20,7 +20,7 @@ export declare class BackupFilter {
  *
  * Indexes, terms, revisions and WAL sequence numbers are integers below 2^53. Buffers are borrowed
  * only for the duration of a call; data that is needed later is copied. Only `markInitialized`,
- * `setRepaired`, `digest` and `alterValue` block on the disk.
+ * `recordRollbackSync`, `digest` and `alterValue` block on the disk.
  * Thrown errors have an ERAFT_* name as their `code`. An `Output`, `Lookup`, `LeaseCheck` or
  * `VerifiedBatch` is returned as a number, which ts/storage/outcomes.ts decodes.
  */
@@ -31,7 +31,7 @@ export declare class Engine {
    * alive, and is never called in stepped mode.
    *
    * Rejects with ERAFT_DATA_LOCKED, ERAFT_DATA_MISMATCH, ERAFT_DATA_DAMAGED, ERAFT_DATA_VERSION,
-   * ERAFT_IO, ERAFT_CONFIG.
+   * ERAFT_LOG_LOST, ERAFT_IO, ERAFT_CONFIG.
    */
   static open(options: EngineOptions, onProgress: () => void): Promise<Engine>
   /**
@@ -127,11 +127,12 @@ export declare class Engine {
   /** Writes the users file in the background. */
   saveUsers(revision: number, table: Uint8Array): void
   /**
-   * Records that this data directory may have been rolled back, and so may have lost votes or
-   * entries. Every later start reports the reason in `EngineGroup.damaged`, until `setRepaired`
-   * has been called for each group. Persisted in the background.
+   * Durably records that this data directory was rolled back, and then fails the engine with
+   * ERAFT_LOG_LOST. Rejects with ERAFT_IO or ERAFT_DISK_FULL if the call must be repeated.
    */
-  setRollbackSuspected(reason: string): void
+  recordRollback(reason: string): Promise<void>
+  /** Like `recordRollback`, on the calling thread, so that stepped mode stays deterministic. */
+  recordRollbackSync(reason: string): void
   /**
    * Enables the next `onProgress` call, and writes these numbers into `out`: durableSeq,
    * hasFailed, diskFull, syncPendingMicros, resultsBytes, responsesBytes, logBytes, storeBytes,
@@ -254,11 +255,6 @@ export declare class Engine {
    * disk. Allocates a JavaScript object.
    */
   durableLog(group: number): EngineDurable
-  /**
-   * Durably marks the group's damaged log as repaired: its peers have resent everything that
-   * this replica may have acknowledged. Blocks until the mark is on disk.
-   */
-  setRepaired(group: number): void
   /** Returns the index just before the first entry that the log still holds. */
   compactedIndex(group: number): number
   /**
@@ -511,31 +507,10 @@ export interface EngineConf {
   conf: Uint8Array
 }
 
-/** An estimate of what a group's log contained before it was damaged. */
+/** The reason why a log may have lost entries. */
 export interface EngineDamage {
   /** A human-readable description of the damage. */
   description: string
-  /**
-   * The highest index that the log is known to have reached, judging by its readable parts and
-   * by the store's applied index.
-   */
-  highestIndex: number
-  /**
-   * The highest term found in the readable parts of the log; `highestTermVote` is the vote in
-   * that term. `EngineGroup.term` and `EngineGroup.vote` already reflect both values.
-   */
-  highestTerm: number
-  highestTermVote: number
-  /**
-   * True if `highestIndex` and `highestTerm` are exact. False if later entries or votes may have
-   * been lost without a trace, so that they are only lower bounds.
-   */
-  known: boolean
-  /**
-   * True if, at this start, the store had applied more entries than could be read from the
-   * damaged log. The log is now empty and starts after the store's applied index.
-   */
-  storeAhead: boolean
 }
 
 /** A group's key range and size. */
@@ -608,10 +583,7 @@ export interface EngineGroup {
   appliedRevision: number
   /** The last applied index that the store has flushed to disk. */
   flushedIndex: number
-  /**
-   * Set if the log may have lost entries or votes. It stays set until `Engine.setRepaired` is
-   * called, after the replica has recovered from its peers.
-   */
+  /** Set if the log may have lost entries. Only `EngineOptions.salvageLog` opens such a log. */
   damaged?: EngineDamage
 }
 
@@ -666,16 +638,10 @@ export interface EngineOptions {
   memoryDisk?: string | undefined
   /** Whether to reject a directory that has no database yet, instead of creating one. */
   mustExist: boolean
-  /**
-   * Whether to record each start (an incarnation), so that peers can detect that the directory
-   * was replaced by an older copy. Needed if the node has peers or may get some.
-   */
-  trackIncarnations: boolean
-  /**
-   * Whether to open a directory with a corrupt log or store, so that peers can repair it. See
-   * `EngineGroup.damaged`.
-   */
-  repair: boolean
+  /** Whether to open a directory whose store is too damaged to open, so that peers can rebuild it. */
+  rebuildStore: boolean
+  /** Whether to open a directory that has lost part of its log. See `EngineGroup.damaged`. */
+  salvageLog: boolean
   /** The maximum size of a WAL file (a segment). */
   segmentBytes: number
   /** The bytes of recent log entries that the WAL keeps in memory. */

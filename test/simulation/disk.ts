@@ -141,11 +141,13 @@ export abstract class SimulatedDisk {
   #lastKnownIncarnation(id: number, directoryId: string): string {
     const membershipRecord = (): Uint8Array => readMemoryDiskMembership(this.memoryName);
     // Parses the membership record with the real code, on a read-only stub of the storage.
-    const incarnations = new Incarnations(
-      { current: '', has: () => true, membershipRecord, setMembershipRecord: () => undefined },
-      /* fallbackId */ '',
-    );
-    return incarnations.incarnationsOf(id, directoryId).at(-1) ?? '';
+    const incarnations = new Incarnations({
+      current: '',
+      has: () => true,
+      membershipRecord,
+      setMembershipRecord: () => undefined,
+    });
+    return incarnations.incarnationOf(id, directoryId) ?? '';
   }
 
   /** Replaces the data directory with its saved copy. A full disk stays full. */

@@ -110,7 +110,7 @@ export class FaultBudget {
     const isOnNode = (group: GroupChecker): boolean =>
       node.tracker.find(group.group) !== undefined ||
       this.#copies.membersOf(group).includes(node) ||
-      group.runningReplicas.some(({ knownMembers }) => knownMembers.members.some((id) => nodeOf(id) === node.id));
+      group.runningReplicas.some(({ knownMembers }) => knownMembers.some((id) => nodeOf(id) === node.id));
     return this.#groups().filter((group) => !this.isShardLost(group.group) && isOnNode(group));
   }
 

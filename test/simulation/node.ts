@@ -365,7 +365,7 @@ export class SimulatedNode extends SimulatedDisk {
    */
   pollRepair(): boolean {
     // Undefined while the node is down.
-    const isRepairingLog = this.multiRaft?.cluster.isRepairingLog;
+    const isRepairingLog = this.multiRaft?.cluster.isStopped;
     // A node that repairs its log has detected the rollback.
     if (isRepairingLog === true) this.hasUndetectedRollback = false;
     if (!this.repairing || this.hasUndetectedRollback || isRepairingLog !== false) return false;

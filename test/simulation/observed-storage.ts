@@ -144,11 +144,6 @@ export class ObservedStorage implements Storage {
     this.#inner.markInitialized();
   }
 
-  /** Records that the group's log has regained the entries that it lost to disk damage. */
-  setRepaired(group: number): void {
-    this.#inner.setRepaired(group);
-  }
-
   stats(): StorageStats {
     return this.#inner.stats();
   }

@@ -163,6 +163,12 @@ export const ERRORS = {
   ERAFT_DATA_MISMATCH: { wire: 42, retryable: false, outcome: 'none' },
   /** The data on disk is corrupt, and no intact replica is available. `eraft doctor` or the message says where. */
   ERAFT_DATA_DAMAGED: { wire: 43, retryable: false, outcome: 'varies' },
+  /**
+   * The node may have lost votes or acknowledged entries: its log is corrupt or incomplete, or its data directory was
+   * replaced by an older copy. It never runs again, and must be replaced. Keep its data directory while any shard lacks
+   * a quorum, because it may have the last copy of that shard.
+   */
+  ERAFT_LOG_LOST: { wire: 52, retryable: false, outcome: 'varies' },
   /** The data has a format that this version of eraft does not read. Use the version that wrote it. */
   ERAFT_DATA_VERSION: { wire: 44, retryable: false, outcome: 'none' },
   /** The data directory contains no store, although one is required, for example by `mustExist`. */

@@ -50,6 +50,8 @@ export const ADVICE: Readonly<Record<ErrorCode, string>> = {
   ERAFT_DATA_LOCKED: 'stop the process named in the error message, or use another data directory',
   ERAFT_DATA_MISMATCH: 'correct the options, or use the data directory that matches them, or use an empty directory',
   ERAFT_DATA_DAMAGED: 'make a copy of the data directory, check the disk, then restore the data from a backup',
+  ERAFT_LOG_LOST:
+    'replace the node (docs/how-to/operate/replace-node.md), and keep its data directory while any shard lacks a quorum. Without other nodes, restore a backup, or run eraft recover --force',
   ERAFT_DATA_VERSION: 'use the eraft version that wrote the data',
   ERAFT_DATA_MISSING: 'check the path, and check that its file system is mounted',
   ERAFT_IO: 'fix the I/O problem described in the error message',

@@ -18,6 +18,8 @@ export const EXIT = {
   outcomeUnknown: 5,
   /** The lock was lost, and its command was stopped. Otherwise `lock` exits with the status of its command. */
   lockLost: 6,
+  /** The node has lost part of its log. A restart does not help: replace the node. */
+  logLost: 7,
 } as const;
 export type ExitCode = (typeof EXIT)[keyof typeof EXIT];
 
@@ -77,6 +79,7 @@ export function exitCodeOf(error: unknown): ExitCode {
   if (error.code === 'ERAFT_CONFIG') return EXIT.usage;
   if (error.code === 'ERAFT_LOCK_TAKEN') return EXIT.conditionNotMet;
   if (error.code === 'ERAFT_LOCK_LOST') return EXIT.lockLost;
+  if (error.code === 'ERAFT_LOG_LOST') return EXIT.logLost;
   return ENVIRONMENT_ERRORS.has(error.code) ? EXIT.environment : EXIT.failure;
 }
 

@@ -16,6 +16,8 @@ const ELECTIONS_MAX = 5;
 /** The findings about single shards are limited to this many of each kind, because they usually share their cause. */
 const SHARD_FINDINGS_MAX = 5;
 
+const KEEP_DIRECTORY_ADVICE = 'Keep its data directory while any shard lacks a quorum.';
+
 export const checkGroups: Check = function* ({ status, reachableNodes, nodesWithVitals }) {
   if (reachableNodes.length === 0) return undefined;
   if (status.clusterId === null) {
@@ -62,7 +64,7 @@ export const checkGroups: Check = function* ({ status, reachableNodes, nodesWith
 
 function restoreNodesRemedy(missing: readonly number[]): string {
   const dataLossAdvice =
-    'Only if the data of those nodes is permanently lost, restore a backup, or run `eraft recover --dry-run` to see what can be recovered.';
+    'Only if those nodes are permanently lost, or have stopped with ERAFT_LOG_LOST, restore a backup, or run `eraft recover --dry-run` to see what can be recovered. Keep their data directories, which may have the last copy of a shard.';
   return `Start eraft on ${formatIdList('node', missing)}. If it is already running, run \`eraft doctor\` there to check for a network partition. ${dataLossAdvice}`;
 }
 
@@ -188,7 +190,7 @@ function unreachableNodeFinding({ id }: NodeStatus, { reachableNodes }: CheckInp
       severity: 'warning',
       summary: `node ${id} is unreachable`,
       explanation: `node ${successor.id} now runs at its address, ${address}.`,
-      remedy: `If node ${id} is permanently lost, run \`eraft node replace ${id} ${successor.id}\`. Otherwise start it at another address.`,
+      remedy: `If node ${id} is permanently lost, or has stopped with ERAFT_LOG_LOST, run \`eraft node replace ${id} ${successor.id}\`. Otherwise start it at another address. ${KEEP_DIRECTORY_ADVICE}`,
     };
   }
   const rejectionReason = peerReports.find((peer) => peer.refused !== undefined)?.refused;
@@ -210,18 +212,19 @@ function unreachableNodeFinding({ id }: NodeStatus, { reachableNodes }: CheckInp
   const certificateHint = reachableNodes.some(({ tls }) => tls)
     ? ' and a certificate for the next id (`eraft cert node`)'
     : '';
-  const replaceAdvice = ` If it is permanently lost, start a new node with \`--join\`${certificateHint}, then run \`eraft node replace ${id} NEW\`.`;
+  const replaceAdvice = ` If it is permanently lost, or has stopped with ERAFT_LOG_LOST, start a new node with \`--join\`${certificateHint}, then run \`eraft node replace ${id} NEW\`.`;
   return {
     code: 'node-unreachable',
     severity: 'warning',
     summary: `node ${id} is unreachable`,
     explanation: `${reason}.${quorumAtRisk ? ' If one more voting node fails, the cluster loses its quorum.' : ''}`,
-    remedy: `Start the node. If it is running, check its address and the firewall.${metaGroup.state === 'down' ? '' : replaceAdvice}`,
+    remedy: `Start the node. If it is running, check its address and the firewall.${metaGroup.state === 'down' ? '' : replaceAdvice} ${KEEP_DIRECTORY_ADVICE}`,
   };
 }
 
 const REMEDY_BY_ROLE: Partial<Record<NodeRole, string>> = {
-  failed: 'Read the log of the node and check its disk, then restart it.',
+  failed:
+    'Read the log of the node and check its disk, then restart it. After ERAFT_LOG_LOST, replace it instead, and keep its data directory while any shard lacks a quorum.',
   identityMismatch:
     'Put the original data directory back, never a copy. If it is lost, start a node with a new id and `--join`, and run `eraft node replace`.',
   removed: 'Stop the node. Delete its data directory only if all shards are available.',

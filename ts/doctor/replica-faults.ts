@@ -8,12 +8,12 @@ import { type GroupHealth, isParticipating } from './group-health.js';
 type Cause = ReplicaFault['cause'];
 
 /** A replica with one of these faults does not vote until the group has a quorum without it. */
-const NEEDS_QUORUM: readonly Cause[] = ['logRepair', 'lost', 'refused'];
+const NEEDS_QUORUM: readonly Cause[] = ['refused'];
 /** A node creates its replica once these causes have ended, which needs no quorum of the group. */
 const TEMPORARY: readonly Cause[] = ['notCreated', 'retained'];
 
 const RECOVERY_ADVICE =
-  'restore a backup, or stop the nodes and run `eraft recover --dry-run` on each, to find the one with the most data.';
+  'restore a backup, or stop the nodes and run `eraft recover --dry-run` on their data directories.';
 
 function nodesWith(causes: readonly Cause[], shard: number, nodes: readonly NodeStatus[]): number[] {
   const isAffected = ({ replicaFaults = [] }: NodeStatus) =>
@@ -31,7 +31,7 @@ export function nonVotingFinding(group: GroupHealth, nodes: readonly NodeStatus[
   if (!preventQuorum(missing.length + withLoss.length + waiting.length)) return lostDuringMoveFinding(group, nodes);
   const explanations = [
     withLoss.length > 0 &&
-      `votes and acknowledged writes may be missing on ${formatIdList('node', withLoss)}, usually after a log was damaged or rolled back.`,
+      `votes and acknowledged writes may be missing on ${formatIdList('node', withLoss)}, usually after a data directory was replaced by an older copy.`,
     waiting.length > 0 &&
       `on ${formatIdList('node', waiting)}, the replica is created only once the shard from which it was split has caught up or been rebuilt, and an earlier replica has been deleted.`,
   ];
@@ -66,9 +66,9 @@ function lostDuringMoveFinding({ id, nodes: voters, learners }: GroupHealth, nod
 export function noIntactReplicaFinding(group: GroupHealth, nodes: readonly NodeStatus[]): Finding | undefined {
   const members = [...group.nodes, ...group.learners];
   const running = idsOf(nodes.filter((node) => members.includes(node.id) && isParticipating(node)));
-  const withoutData = nodesWith(['noData', 'lost', 'refused', 'notCreated', 'retained'], group.id, nodes);
+  const withoutData = nodesWith(['noData', 'refused', 'notCreated', 'retained'], group.id, nodes);
   if (running.length === 0 || !running.every((id) => withoutData.includes(id))) return undefined;
-  const stopped = nodesWith(['lost', 'retained'], group.id, nodes);
+  const stopped = nodesWith(['retained'], group.id, nodes);
   const down = members.filter((id) => !running.includes(id));
   const isReadableOn = ({ id, damage }: NodeStatus): boolean =>
     running.includes(id) && damage?.store?.ranges.every(({ shard }) => shard !== group.id) === true;

@@ -54,7 +54,7 @@ export async function recover(options: RecoverOptions): Promise<string | null> {
     return (await confirm(survivor)) && !dryRun;
   };
   let storage = await openSurvivor(dir, /* repair */ false).catch((error: EraftError) => {
-    if (force && error.code === 'ERAFT_DATA_DAMAGED') return undefined;
+    if (force && isCorrupted(error)) return undefined;
     throw error;
   });
   let confirmedCopy: Survivor | undefined;
@@ -171,16 +171,19 @@ function singleNodeConf(conf: GroupConf, nodeId: number, directoryId: string): G
 
 /** Opens the directory under the identity that is stored in it. With `repair`, a corrupted log is accepted. */
 async function openSurvivor(dir: string, repair: boolean): Promise<Storage> {
-  // `trackIncarnations` records this start, as a normal start does.
-  const options = { dir, mustExist: true, trackIncarnations: true, repair };
+  const options = { dir, mustExist: true, salvageLog: repair, rebuildStore: repair };
   try {
     return await openStorage({ ...options, onProgress: () => undefined });
   } catch (error) {
     if (!EraftError.is(error)) throw error;
     if (error.code === 'ERAFT_DATA_MISSING') throw noDataError(dir);
-    if (error.code === 'ERAFT_DATA_DAMAGED' && !repair) throw cannotRecoverError(dir, ['its data is corrupted'], error);
+    if (isCorrupted(error) && !repair) throw cannotRecoverError(dir, ['its data is corrupted'], error);
     throw error;
   }
+}
+
+function isCorrupted({ code }: EraftError): boolean {
+  return code === 'ERAFT_LOG_LOST' || code === 'ERAFT_DATA_DAMAGED';
 }
 
 function noDataError(dir: string): EraftError {

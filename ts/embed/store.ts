@@ -65,7 +65,7 @@ export interface StoreEvents {
   state: [role: NodeRole, term: number];
   /**
    * The node has stopped because of an unrecoverable error, such as a disk failure. All later reads and writes reject
-   * with it.
+   * too. If the error's code is `ERAFT_LOG_LOST`, a restart does not help: replace the node.
    */
   failed: [error: EraftError];
   /** The owner of a shared directory has exited or closed its store, and this store has become the owner. */
@@ -126,7 +126,8 @@ export class Store extends KeyValueClient {
    * - `ERAFT_DATA_LOCKED` if the directory is already open, in this process or another one.
    * - `ERAFT_DATA_MISSING` if `mustExist` is set and the directory contains no store.
    * - `ERAFT_DATA_MISMATCH` if the directory belongs to another cluster or node.
-   * - `ERAFT_DATA_DAMAGED` if the data is corrupted.
+   * - `ERAFT_LOG_LOST` if the log is corrupt or the directory was rolled back. The node must be replaced.
+   * - `ERAFT_DATA_DAMAGED` if other data is corrupted.
    * - `ERAFT_DATA_VERSION` or `ERAFT_VERSION` if this version of eraft cannot use the data or is too old for the
    *   cluster.
    * - `ERAFT_PORT_IN_USE`, `ERAFT_TLS` or `ERAFT_IO` if the peer port, the certificates or the files are unusable.

@@ -54,7 +54,9 @@ interface OpenedDataDir {
  *   cluster. Errors from `open` and `join` are passed on.
  */
 export async function openDataDir(options: DataDirOptions): Promise<OpenedDataDir> {
-  const opened = await openOrJoin(options);
+  const opened = await openOrJoin(options).catch((error: unknown) => {
+    throw options.address === '' ? withStandaloneAdvice(error) : error;
+  });
   const error = validateDataDir(opened.storage, options);
   if (error === null) return opened;
   await opened.storage.close();
@@ -72,7 +74,7 @@ function validateDataDir(storage: Storage, options: DataDirOptions): EraftError 
   const [metaGroup] = groups;
   const encodedConf = metaGroup?.confRecords.at(-1)?.conf ?? metaGroup?.conf;
   const conf = encodedConf === undefined ? null : decodeGroupConf(encodedConf);
-  return checkPeerAddress(nodeId, conf, options) ?? checkRepairable(storage, groups, conf, options);
+  return checkPeerAddress(nodeId, conf, options) ?? checkRebuildable(storage, conf, options);
 }
 
 function otherVotersOf(conf: GroupConf, nodeId: NodeId): NodeId[] {
@@ -92,44 +94,25 @@ function checkPeerAddress(nodeId: NodeId, conf: GroupConf | null, options: DataD
   );
 }
 
-/** Returns an error if the store or the log is damaged, and no peer could repair it. */
-function checkRepairable(
-  storage: Storage,
-  groups: readonly GroupRecovery[],
-  conf: GroupConf | null,
-  { join, peerCount }: DataDirOptions,
-): EraftError | null {
-  const { nodeId } = storage.identity;
+/** Returns an error if the store is damaged, and no peer could rebuild it. */
+function checkRebuildable(storage: Storage, conf: GroupConf | null, options: DataDirOptions): EraftError | null {
   // Without a stored configuration, the options tell whether the node is alone.
-  const isOnlyVoter = conf === null ? join === undefined && peerCount === 0 : otherVotersOf(conf, nodeId).length === 0;
-  const { reason: storeDamage, missing } = storage.damage.record();
-  if (missing.length > 0 && isOnlyVoter && (conf?.members.size ?? 1) === 1)
-    return new EraftError('ERAFT_DATA_DAMAGED', storeDamage ?? 'the damaged store was not rebuilt. Restore a backup');
-  const corruption = groups.find((candidate) => candidate.damaged !== undefined)?.damaged;
-  if (corruption === undefined || !isOnlyVoter) return null;
-  return unrepairableLogError(nodeId, corruption.description, conf === null ? [] : confStateOf(conf).learners);
+  const isAlone =
+    conf === null
+      ? options.join === undefined && options.peerCount === 0
+      : conf.members.size === 1 && otherVotersOf(conf, storage.identity.nodeId).length === 0;
+  const { reason, missing } = storage.damage.record();
+  if (missing.length === 0 || !isAlone) return null;
+  return new EraftError('ERAFT_DATA_DAMAGED', reason ?? 'the damaged store was not rebuilt. Restore a backup');
 }
 
-/**
- * The error for a corrupt log whose remaining entries make this node the only voter. The lost entries may have added
- * voters that still have a quorum. A recovery would then start a second cluster, so the operator must check first.
- */
-function unrepairableLogError(nodeId: NodeId, corruption: string, learners: readonly NodeId[]): EraftError {
-  const check =
-    learners.length === 0
-      ? 'if other nodes have joined this one, run eraft status on one of them'
-      : `run eraft status on node ${learners.join(' or ')}`;
-  const advice = [
-    check,
-    `If it shows a leader, start a new node with --join, and run eraft node replace ${nodeId} NEW_ID`,
-    'If it shows none, stop that node and run eraft recover on its data directory',
-    'Without another node, restore a backup, or continue with the data that remains here (eraft recover --force)',
-  ];
-  return new EraftError('ERAFT_DATA_DAMAGED', {
-    summary: `the log of node ${nodeId} is corrupt, and its remaining entries name no other voter that could repair it`,
-    reason: corruption,
-    advice: advice.join('. '),
-  });
+/** The storage engine advises a replacement, which needs other nodes. A node without a peer address rarely has any. */
+function withStandaloneAdvice(error: unknown): unknown {
+  if (!EraftError.is(error) || error.code !== 'ERAFT_LOG_LOST') return error;
+  const advice =
+    'keep this data directory. Restore a backup into another one, or continue with the data that remains here (eraft recover --force). ' +
+    'But if other nodes have joined this one, replace it instead (docs/how-to/operate/replace-node.md)';
+  return new EraftError(error.code, { ...error.explanation, advice });
 }
 
 /**

@@ -158,7 +158,7 @@ export class KvNode {
    * use `ready` to wait for one.
    *
    * @throws EraftError (rejects) ERAFT_CONFIG, ERAFT_DATA_LOCKED, ERAFT_DATA_MISMATCH, ERAFT_DATA_DAMAGED,
-   *   ERAFT_DATA_VERSION, ERAFT_VERSION, ERAFT_IO, ERAFT_PORT_IN_USE
+   *   ERAFT_LOG_LOST, ERAFT_DATA_VERSION, ERAFT_VERSION, ERAFT_IO, ERAFT_PORT_IN_USE
    */
   static async open(options: KvNodeOptions): Promise<KvNode> {
     const settings = resolveSettings(options, options.tls && (await resolveTls(options.tls, options)));
@@ -279,7 +279,6 @@ export class KvNode {
       compactionBacklog,
       diskFull: cluster.isDiskFull ? 1 : 0,
       roomBytes,
-      logDamaged: cluster.isRepairingLog ? 1 : 0,
       storeDamaged: cluster.damage?.store ? 1 : 0,
       storeRebuilds: cluster.storeRebuilds,
       committedEntriesLost: cluster.damage?.conflicts.length ? 1 : 0,
@@ -317,7 +316,7 @@ export class KvNode {
   transferLeadership(): Promise<boolean> {
     const { cluster } = this.#multiRaft;
     const leading = this.#multiRaft.replicas.filter((replica) => replica.role === 'leader');
-    const transferring = cluster.failure === null ? leading.filter((replica) => replica.transferLeadership()) : [];
+    const transferring = cluster.isStopped ? [] : leading.filter((replica) => replica.transferLeadership());
     if (transferring.length === 0) return Promise.resolve(false);
     const deadline = this.#clock.now() + TRANSFER_ELECTION_TIMEOUTS * cluster.electionTimeoutMs;
     // `transferee` is 0 once a transfer has ended, and `leader` is 0 while the new leader is unknown.

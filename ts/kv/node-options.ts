@@ -183,10 +183,7 @@ export function dataDirOptionsOf(
   const storageOptions = {
     ...settings.storage,
     dir: options.dir,
-    // Incarnations let peers detect a rolled-back directory, and let a restore recognize a backup that was written
-    // by a copy of the directory.
-    trackIncarnations: true,
-    repair: address !== '', // accept a corrupt log, because peers can resend the lost entries
+    rebuildStore: address !== '',
     onProgress: () => void events.emit('progress'),
   };
   return {

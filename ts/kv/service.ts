@@ -470,11 +470,14 @@ export class KvService implements MultiRaftService {
     }
   }
 
-  onFailed(error: EraftError): void {
+  onStopped(error: EraftError): void {
     const message = error.message;
     const makeError = (inDoubt: boolean) =>
       new EraftError('ERAFT_FAILED', message, { cause: error, outcome: inDoubt ? 'unknown' : 'not-applied' });
     this.close(makeError);
+  }
+
+  onFailed(error: EraftError): void {
     emitSafely(this.#deps.events, 'failed', error);
   }
 

@@ -42,6 +42,8 @@ export type LinkView = Readonly<
 
 export interface RunState {
   isStopped: boolean;
+  /** Set once a peer has shown that the data directory is an older copy. `failure` follows when that is durable. */
+  rollback: string | undefined;
   failure: EraftError | null;
 }
 
@@ -117,8 +119,9 @@ export class ClusterView {
   /** The reason why this node does not participate, or another warning for the operator. Undefined if there is none. */
   get problem(): string | undefined {
     if (this.failure !== null) return this.failure.message;
-    const { admission, lifecycle } = this.#sources;
-    return admission.warning || lifecycle.problem || this.metaReplica.snapshotProgress;
+    const { rollback } = this.#runState;
+    if (rollback !== undefined) return `this node has stopped, and fails once its disk has recorded why: ${rollback}`;
+    return this.#sources.admission.warning || this.metaReplica.snapshotProgress;
   }
 
   /** True if `statusNote` reports the progress of an incoming snapshot, and not a fault. */
@@ -158,12 +161,10 @@ export class ClusterView {
 
   /** The replicas that do not vote or have no intact data, by ascending shard id. */
   get replicaFaults(): readonly ReplicaFault[] {
-    const { admission, lifecycle } = this.#sources;
     const withoutData = this.replicas
       .filter(({ damage, appliedIndex, groupId }) => !damage.isIntact || (appliedIndex === 0 && groupId !== META_GROUP))
       .map(({ groupId: shard }) => ({ shard, cause: 'noData' }) as const);
-    const underRepair = admission.isRepairing ? [{ shard: META_GROUP, cause: 'logRepair' } as const] : [];
-    return [...underRepair, ...withoutData, ...lifecycle.faults].sort((a, b) => a.shard - b.shard);
+    return [...withoutData, ...this.#sources.lifecycle.faults].sort((a, b) => a.shard - b.shard);
   }
 
   /** On the meta group's leader, the shard for whose confirmation the removal of a node waits. */
@@ -187,16 +188,6 @@ export class ClusterView {
 
   snapshotCounts(): ReturnType<SnapshotTraffic['counts']> {
     return this.#sources.snapshotTraffic.counts();
-  }
-
-  /** True while this node receives the meta group's log again, after it was corrupted or rolled back. */
-  get isRepairingLog(): boolean {
-    return this.#sources.admission.isRepairing;
-  }
-
-  /** True while log repair waits for the peers' terms. All local replicas ignore their leaders until then. */
-  get isCollectingTerms(): boolean {
-    return this.#sources.admission.isCollectingTerms;
   }
 
   /** True after `stop` or `fail`. */

@@ -84,7 +84,7 @@ export function createComponents(options: ComponentOptions) {
   };
   const partitionDetector = new PartitionDetector(deps);
   const hasBrokenLink = (node: number) => partitionDetector.hasBrokenLink(node);
-  const replicationMonitor = new ReplicationMonitor({ ...deps, lostGroups: () => lifecycle.lostGroups });
+  const replicationMonitor = new ReplicationMonitor(deps);
   const links: LinkMonitor = new LinkMonitor({
     ...deps,
     onRelayChange: (node, hasRelay) => (hasRelay ? shardMap.onNodeReachable(node) : shardMap.onNodeUnreachable(node)),

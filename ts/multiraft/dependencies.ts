@@ -57,7 +57,9 @@ export interface MultiRaftService {
   onLoadReport(from: number, report: LoadReport): void;
   /** Called when a peer connects or disconnects. */
   onConnected(node: number, connected: boolean): void;
-  /** Called when this node has failed. No pending request will complete. */
+  /** Called when a fatal error has stopped the replicas. No pending request will complete. */
+  onStopped(error: EraftError): void;
+  /** Called after `onStopped`, once the process may exit. */
   onFailed(error: EraftError): void;
 }
 

@@ -141,15 +141,10 @@ export class EventLoop {
     this.#flush();
   }
 
-  /** Passes on what the control turn has changed: the progress of log repair, roles, and shard descriptors. */
+  /** Passes on what the control turn has changed: roles and shard descriptors. */
   #reportChanges(): void {
-    const { scheduler, admission, metaReplica, lifecycle, descriptorBroadcast } = this.#components;
+    const { scheduler, descriptorBroadcast } = this.#components;
     const { scheduled } = scheduler;
-    // Replaying a repaired meta log could recreate a lost replica of the first shard under its old id, so the repair
-    // ends only once that replica's tombstone is durable.
-    const canFinishRepair =
-      metaReplica.isPersisted && (!admission.isPersistingRepair || lifecycle.tombstoneFirstShardIfLost());
-    if (admission.advanceRepair(canFinishRepair)) scheduler.schedule(metaReplica);
     for (const replica of scheduled) if (replica.detectRoleChange()) this.#service.onRoleChange(replica);
     // If the shard map has changed, run another turn, because a request may be waiting for the change.
     if (descriptorBroadcast.broadcastChanges(scheduled)) scheduler.requestControlTurn();

@@ -14,7 +14,7 @@
 // - ts/multiraft/log: building, writing, applying and compacting log entries
 // - ts/multiraft/leases: granting and holding read leases
 // - ts/multiraft/peers: incoming and outgoing messages, and the state of peers
-// - ts/multiraft/membership: node admission, membership changes and log repair
+// - ts/multiraft/membership: node admission, membership changes and rollback detection
 // - ts/multiraft/snapshot: creating, sending, receiving and installing snapshots
 // - ts/multiraft/shards: replica lifecycle, splits, quiescence and shard descriptors
 // - ts/multiraft/consistency: comparing the replicas of a group, and rebuilding those that have diverged
@@ -32,8 +32,8 @@ import type { ConsistencyChecker } from './consistency/checker.js';
 import type { MultiRaftOptions, MultiRaftService } from './dependencies.js';
 import { EventLoop } from './event-loop.js';
 import type { BufferPool } from './log/staging.js';
-import type { Admission } from './membership/admission.js';
 import type { Membership } from './membership/membership.js';
+import { RollbackRecorder } from './membership/rollback.js';
 import { PeerEvents } from './peers/events.js';
 import type { WallClocks } from './peers/wall-clocks.js';
 import type { Replica } from './replica.js';
@@ -55,9 +55,10 @@ export class MultiRaft implements TurnRequests, NodeCommands {
   readonly metaReplica: Replica;
   readonly shardMap: ShardMapCache;
   readonly consistencyChecker: ConsistencyChecker;
-  readonly #runState: RunState = { isStopped: false, failure: null };
+  readonly #runState: RunState = { isStopped: false, rollback: undefined, failure: null };
   readonly #components: Components;
   readonly #scheduler: Scheduler;
+  readonly #rollbackRecorder: RollbackRecorder;
   #loop: EventLoop | undefined;
   #tickPacer: TickPacer | undefined;
   #service: MultiRaftService | null = null;
@@ -66,12 +67,13 @@ export class MultiRaft implements TurnRequests, NodeCommands {
     const components = createComponents({
       ...options,
       fail: (error) => this.fail(error),
-      onMembershipStateChange: (admission) => this.#onMembershipStateChange(admission),
+      onMembershipStateChange: ({ isParticipating }) => this.#setParticipating(isParticipating),
       onReplicaAdded: (replica) => this.#onReplicaAdded(replica),
       onReplicaRemoved: (replica) => this.#onReplicaRemoved(replica),
     });
     this.#components = components;
     this.#scheduler = components.scheduler;
+    this.#rollbackRecorder = new RollbackRecorder(options);
     this.cluster = new ClusterView(components, this.#runState);
     this.requestControlTurn = this.#scheduler.requestControlTurn;
     this.requestDataTurn = this.#scheduler.requestDataTurn;
@@ -83,7 +85,7 @@ export class MultiRaft implements TurnRequests, NodeCommands {
     this.metaReplica = components.metaReplica;
     this.shardMap = components.shardMap;
     this.consistencyChecker = components.consistencyChecker;
-    this.metaReplica.setVotingEnabled(components.admission.mayCampaign);
+    this.metaReplica.setVotingEnabled(components.admission.isParticipating);
     components.lifecycle.open();
   }
 
@@ -193,6 +195,11 @@ export class MultiRaft implements TurnRequests, NodeCommands {
   }
 
   stop(): void {
+    this.#rollbackRecorder.stop();
+    this.#stopReplicas();
+  }
+
+  #stopReplicas(): void {
     this.#runState.isStopped = true;
     this.#scheduler.stop();
     this.#tickPacer?.stop();
@@ -204,16 +211,47 @@ export class MultiRaft implements TurnRequests, NodeCommands {
   /** Stops the node after a fatal error. If the storage engine has failed, its error is reported as the cause. */
   fail(cause: unknown): void {
     if (this.isStopped) return;
+    const error = this.#failureOf(cause);
+    this.#runState.failure = error;
+    this.#stopServing(error);
+    this.#reportFailure(error);
+  }
+
+  /** Stops the node at once, and fails it when `reason` is durable. membership/rollback.ts has the argument. */
+  stopAfterRollback(reason: string): void {
+    if (this.isStopped) return;
+    const summary = `node ${this.nodeId} has stopped, because its data directory was rolled back`;
+    this.#components.logger.error(summary, { event: 'rollback-detected', node: this.nodeId, reason });
+    this.#runState.rollback = reason;
+    const error = new EraftError('ERAFT_LOG_LOST', { summary, reason });
+    this.#setParticipating(false);
+    this.#stopServing(error);
+    this.#rollbackRecorder.record(reason, () => {
+      this.#runState.failure = this.#failureOf(error);
+      this.#reportFailure(this.#runState.failure);
+    });
+  }
+
+  #failureOf(cause: unknown): EraftError {
     const rootCause = this.#components.storage.failure() ?? cause;
+    // This error keeps its code, because it needs a replacement of the node, and all others need a restart.
+    if (EraftError.is(rootCause) && rootCause.code === 'ERAFT_LOG_LOST')
+      return new EraftError(rootCause.code, rootCause.explanation);
     const root = EraftError.is(rootCause) ? rootCause.explanation : { summary: errorMessage(rootCause) };
     const code = EraftError.is(rootCause) && rootCause.code !== 'ERAFT_FAILED' ? ` (${rootCause.code})` : '';
     const explanation = { ...root, summary: `node ${this.nodeId} has failed and stopped: ${root.summary}${code}` };
-    const error = new EraftError('ERAFT_FAILED', explanation, { cause: rootCause, outcome: 'unknown' });
-    this.#runState.failure = error;
-    this.stop();
-    this.#components.logger.error('the node has failed', { error: rootCause });
-    this.#service?.onFailed(error);
+    return new EraftError('ERAFT_FAILED', explanation, { cause: rootCause, outcome: 'unknown' });
+  }
+
+  #stopServing(error: EraftError): void {
+    this.#stopReplicas();
+    this.#service?.onStopped(error);
     void this.#components.network.close();
+  }
+
+  #reportFailure(error: EraftError): void {
+    this.#components.logger.error('the node has failed', { error: error.cause ?? error });
+    this.#service?.onFailed(error);
   }
 
   /**
@@ -231,12 +269,12 @@ export class MultiRaft implements TurnRequests, NodeCommands {
   /** The meta replica is always active, so only a second active replica counts. */
   get #needsTicks(): boolean {
     const { quiescence, scheduler, admission } = this.#components;
-    return quiescence.activeReplicas.size > 1 || scheduler.hasAfterTurnCallbacks || !admission.mayCampaign;
+    return quiescence.activeReplicas.size > 1 || scheduler.hasAfterTurnCallbacks || !admission.isParticipating;
   }
 
-  #onMembershipStateChange({ mayCampaign, isParticipating, metaReplica }: Admission): void {
+  #setParticipating(isParticipating: boolean): void {
     for (const replica of this.#scheduler.all) {
-      replica.setVotingEnabled(replica === metaReplica ? mayCampaign : isParticipating);
+      replica.setVotingEnabled(isParticipating);
       // The Raft role is unchanged, but this node has stopped taking part in Raft, so the service must check the role
       // again.
       if (!isParticipating) this.#service?.onRoleChange(replica);

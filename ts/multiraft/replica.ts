@@ -36,7 +36,6 @@ import { groupBacklog, type NodePacer, ProposalPacer } from './log/write-pacer.j
 import { MembershipChanges } from './membership/change-queue.js';
 import { ConfEntries, type PeerView } from './membership/conf-entries.js';
 import type { GroupMembers } from './membership/group-members.js';
-import type { KnownMembers } from './membership/recovery-quorum.js';
 import { RemovalGuard } from './membership/removal-guard.js';
 import { type RaftTimeouts, TICKS_PER_HEARTBEAT } from './options.js';
 import { CommitPiggyback } from './peers/commit-piggyback.js';
@@ -482,7 +481,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   }
 
   /** The members named in the log, including uncommitted configurations. */
-  get knownMembers(): KnownMembers {
+  get knownMembers(): readonly ReplicaId[] {
     return this.#confEntries.knownMembers;
   }
 
@@ -504,11 +503,6 @@ export class Replica implements ReplicaHandle, AppendSource {
   /** True until the WAL has accepted the current `Ready`. That outlasts a turn only if the WAL's queue is full. */
   get isBlocked(): boolean {
     return this.#blockedReady !== null;
-  }
-
-  /** True if the Raft core has no pending `Ready` and all of its writes are durable. */
-  get isPersisted(): boolean {
-    return this.#pendingWrites.allDurable && !this.#raft.hasReady();
   }
 
   /** True while the storage engine has a WAL write or an apply in progress for this replica. */
@@ -711,8 +705,8 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#raft.campaign();
   }
 
-  setVotingEnabled(enabled: boolean, minTerm = 0): void {
-    this.#raft.setVotingEnabled(enabled && !this.damage.hasConflict, minTerm);
+  setVotingEnabled(enabled: boolean): void {
+    this.#raft.setVotingEnabled(enabled && !this.damage.hasConflict);
     this.lease.endIfInvalid();
   }
 
@@ -816,7 +810,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#snapshots?.onDisconnected(nodeId);
   }
 
-  /** Called when a node has lost entries that it had acknowledged. A leader then resets that follower's progress. */
+  /** Called when a node starts its replica with an empty log. A leader then resets that follower's progress. */
   onPeerLostLog(nodeId: number): void {
     for (const replicaId of this.#replicasOn(nodeId)) this.#raft.onPeerLostLog(replicaId);
   }
@@ -826,8 +820,7 @@ export class Replica implements ReplicaHandle, AppendSource {
    * of a group has its node id as its replica id.
    */
   #replicasOn(nodeId: number): readonly ReplicaId[] {
-    const { members } = this.knownMembers;
-    const found = members.filter((replicaId) => nodeOf(replicaId) === nodeId);
+    const found = this.knownMembers.filter((replicaId) => nodeOf(replicaId) === nodeId);
     return found.length > 0 ? found : [nodeId];
   }
 

@@ -9,10 +9,8 @@ import type { Scheduler } from './scheduler.js';
 const CHECK_INTERVAL_MS = 1_000;
 
 interface ReplicationMonitorOptions {
-  /** Returns the groups whose local replicas may have lost data, and do not run. */
-  readonly lostGroups: () => readonly number[];
   readonly nodeId: number;
-  readonly admission: Pick<Admission, 'isParticipating' | 'isRepairing'>;
+  readonly admission: Pick<Admission, 'isParticipating'>;
   readonly scheduler: Pick<Scheduler, 'progress'>;
   readonly quiescence: { readonly activeReplicas: ReadonlySet<ReplicaView> };
   readonly shardMap: ShardMapView;
@@ -52,17 +50,14 @@ export class ReplicationMonitor {
     this.#checkedAt = now;
     const { nodeId, shardMap } = this.#options;
     const groups = this.#checkReplica(META_GROUP) ? [] : [META_GROUP];
-    // The shard map also lists the replicas that this node should have, but has lost or not yet received.
+    // The shard map also lists the replicas that this node should have, but has not yet received.
     for (const { group, nodes } of shardMap.shards)
       if (group !== META_GROUP && nodes.includes(nodeId) && !this.#checkReplica(group)) groups.push(group);
-    // Just after a start, the shard map may not list the lost replicas yet.
-    groups.push(...this.#options.lostGroups().filter((group) => !groups.includes(group)));
     this.#behind = groups.length === 0 ? undefined : { groups, since: this.#behind?.since ?? now };
   }
 
   #nodeProblem(): string | undefined {
     const { admission, scheduler, quiescence } = this.#options;
-    if (admission.isRepairing) return 'is repairing its log';
     if (!admission.isParticipating) return 'does not participate in the cluster';
     if (scheduler.progress.roomBytes === 0) return storageProblem('has a full disk');
     for (const replica of quiescence.activeReplicas) {

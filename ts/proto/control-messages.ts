@@ -241,12 +241,10 @@ export type ControlMessage =
       readonly type: 'replicaRemoved';
       readonly group: number;
       readonly replica: number;
-      /** The group's present member on that node, if there is one. */
-      readonly successor?: number | undefined;
     }
   /** Asks whether this replica is still a member of the group. */
   | { readonly type: 'checkMembership'; readonly group: number; readonly replica: number }
-  /** This replica has lost its durable state and has stopped. The group must continue without it. */
+  /** The sender does not create this replica, because it may have used the id. The group must continue without it. */
   | { readonly type: 'replicaLost'; readonly group: number; readonly replica: number }
   /** An idle leader, whose log is committed up to `index`, asks a follower to quiesce. The follower confirms it. */
   | { readonly type: 'quiesce' | 'quiesced'; readonly group: number; readonly term: number; readonly index: number }
@@ -426,7 +424,7 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
     conf: isStringUpTo(CONF_LENGTH_MAX),
     start: isKey,
   },
-  replicaRemoved: { replica: isPositive, successor: isOptional(isPositive) },
+  replicaRemoved: { replica: isPositive },
   checkMembership: { replica: isPositive },
   replicaLost: { replica: isPositive },
   quiesce: { term: isNonNegativeInteger, index: isNonNegativeInteger },

@@ -9,7 +9,6 @@ import { DurablePosition as PositionTable } from './generated/peer/durable-posit
 import { Hello } from './generated/peer/hello.js';
 import { Refusal as RefusalTable } from './generated/peer/refusal.js';
 import { DURABLE_POSITION, HELLO, REFUSAL } from './generated/peer/slots.js';
-import { u32At } from './integers.js';
 import { optionalOffset, optionalString } from './optional-fields.js';
 import { finishPeerFrame, PEER_FRAME } from './peer-frames.js';
 import { malformed, TableReader } from './table-reader.js';
@@ -36,38 +35,16 @@ export interface PeerHello {
   /** The directory id that the sender has persisted for the receiver's node id. Null if there is none. */
   readonly knownDirectoryId: DirectoryId | null;
   readonly frameBytesMax: number;
-  /** The sender's current term in the meta group. */
-  readonly term: number;
-  /** True if the sender's log lost entries that it may have acknowledged. */
-  readonly isLogDamaged: boolean;
   /** 16 hex digits. A changed value means that the node has restarted. */
   readonly incarnation: string;
   /** The cluster id. Undefined if the sender does not know it yet. */
   readonly cluster: string | undefined;
-  /** The receiver's incarnations that the sender has persisted, oldest first. At most `KNOWN_INCARNATIONS_MAX`. */
-  readonly knownIncarnations: readonly string[];
-  /**
-   * The sender's confirmation that it was not rolled back: the last of the `knownIncarnations` in the receiver's hello,
-   * if the sender's data directory has a record of it. Null if it has none, or if the receiver listed none.
-   */
+  /** The last incarnation of the receiver that the sender has recorded. Null if there is none. */
+  readonly knownIncarnation: string | null;
+  /** The sender's confirmation that it was not rolled back: the `knownIncarnation` in the receiver's hello, if any. */
   readonly confirmedIncarnation: string | null;
-  /** The meta group's members, in the sender's committed and uncommitted configurations. */
-  readonly members: readonly number[];
-  /**
-   * A node whose id is below `nextId` and not in `members` was removed permanently. Undefined if membership has
-   * never changed.
-   */
-  readonly nextId: number | undefined;
   /** The sender's placement labels, such as its zone. */
   readonly labels: Labels;
-  /** The voters of the last configuration in the sender's log. `outgoing` has the old voters if it is joint. */
-  readonly voters: readonly number[];
-  readonly outgoing: readonly number[];
-  /**
-   * True if the sender's log is damaged, but `term` is at least the term of each voter in a quorum of voters with
-   * intact logs.
-   */
-  readonly hasHeardIntactQuorum: boolean;
   /** The last position that the receiver has reported to the sender, if any. */
   readonly knownDurablePosition?: DurablePosition | undefined;
 }
@@ -89,11 +66,9 @@ export interface PeerRefusal {
 
 export const PEER_HELLO_BYTES_MAX = 4096;
 const TEXT_BYTES_MAX = 1024;
-/** Incarnations have the same format as directory ids, so they share this constant. */
 const DIRECTORY_ID_DIGITS = 16;
 /** What the decoder reads if the field is absent. */
 const ABSENT_DIRECTORY_ID = '0'.repeat(DIRECTORY_ID_DIGITS);
-export const KNOWN_INCARNATIONS_MAX = TEXT_BYTES_MAX / DIRECTORY_ID_DIGITS;
 
 /** Encodes a whole hello frame. */
 export function encodePeerHello(hello: PeerHello): Uint8Array {
@@ -101,13 +76,9 @@ export function encodePeerHello(hello: PeerHello): Uint8Array {
   const version = builder.createString(hello.version);
   const bootstrapId = builder.createString(hello.bootstrapId);
   const cluster = optionalString(builder, hello.cluster);
-  const knownIncarnations = builder.createString(hello.knownIncarnations.join(''));
   const clientAddress = optionalString(builder, hello.clientAddress);
   const peerAddress = optionalString(builder, hello.peerAddress);
   const labels = builder.createString(JSON.stringify(hello.labels));
-  const members = Hello.createMembersVector(builder, [...hello.members]);
-  const voters = Hello.createVotersVector(builder, [...hello.voters]);
-  const outgoing = Hello.createOutgoingVector(builder, [...hello.outgoing]);
   const position = optionalOffset(hello.knownDurablePosition, ({ group, replica, index }) =>
     PositionTable.createDurablePosition(builder, group, BigInt(replica), BigInt(index)),
   );
@@ -123,19 +94,12 @@ export function encodePeerHello(hello: PeerHello): Uint8Array {
   Hello.addUninitialized(builder, hello.isUninitialized);
   if (hello.knownDirectoryId !== null) Hello.addKnownDirectoryId(builder, BigInt(`0x${hello.knownDirectoryId}`));
   Hello.addFrameBytesMax(builder, hello.frameBytesMax);
-  Hello.addTerm(builder, BigInt(hello.term));
-  Hello.addLogDamaged(builder, hello.isLogDamaged);
   Hello.addCluster(builder, cluster);
   Hello.addIncarnation(builder, BigInt(`0x${hello.incarnation}`));
-  Hello.addKnownIncarnations(builder, knownIncarnations);
+  if (hello.knownIncarnation !== null) Hello.addKnownIncarnation(builder, BigInt(`0x${hello.knownIncarnation}`));
   if (hello.confirmedIncarnation !== null)
     Hello.addConfirmedIncarnation(builder, BigInt(`0x${hello.confirmedIncarnation}`));
-  Hello.addMembers(builder, members);
-  if (hello.nextId !== undefined) Hello.addNextId(builder, hello.nextId);
   Hello.addLabels(builder, labels);
-  Hello.addVoters(builder, voters);
-  Hello.addOutgoing(builder, outgoing);
-  Hello.addHeardIntactQuorum(builder, hello.hasHeardIntactQuorum);
   Hello.addDurablePosition(builder, position);
   return finishPeerFrame(builder, Hello.endHello(builder), PEER_FRAME.hello);
 }
@@ -178,18 +142,11 @@ export function decodePeerHello(head: Uint8Array): PeerHello {
     isUninitialized: table.bool(HELLO.uninitialized),
     knownDirectoryId: table.optional('hex', HELLO.knownDirectoryId) ?? null,
     frameBytesMax: table.u32(HELLO.frameBytesMax),
-    term: table.u64(HELLO.term),
-    isLogDamaged: table.bool(HELLO.logDamaged),
     incarnation: table.hex(HELLO.incarnation),
     cluster: table.optionalString(HELLO.cluster, TEXT_BYTES_MAX),
-    knownIncarnations: parseIncarnations(table.string(HELLO.knownIncarnations, TEXT_BYTES_MAX)),
+    knownIncarnation: table.optional('hex', HELLO.knownIncarnation) ?? null,
     confirmedIncarnation: table.optional('hex', HELLO.confirmedIncarnation) ?? null,
-    members: readNodeIds(table, HELLO.members),
-    nextId: table.optional('u32', HELLO.nextId),
     labels: parseLabels(table.string(HELLO.labels, TEXT_BYTES_MAX)),
-    voters: readNodeIds(table, HELLO.voters),
-    outgoing: readNodeIds(table, HELLO.outgoing),
-    hasHeardIntactQuorum: table.bool(HELLO.heardIntactQuorum),
     knownDurablePosition: position && {
       group: position.u32(DURABLE_POSITION.group),
       replica: position.u64(DURABLE_POSITION.replica),
@@ -208,18 +165,6 @@ function parseLabels(json: string): Labels {
   } catch {
     throw malformed('the hello has invalid labels');
   }
-}
-
-function readNodeIds(table: TableReader, slot: number): number[] {
-  const { start, count } = table.vector(slot, 4);
-  return Array.from({ length: count }, (_, i) => u32At(table.bytes, start + 4 * i));
-}
-
-function parseIncarnations(text: string): string[] {
-  const incarnations = text.match(/[0-9a-f]{16}/g) ?? [];
-  if (incarnations.length * DIRECTORY_ID_DIGITS !== text.length)
-    throw malformed('the hello has an invalid list of incarnations');
-  return incarnations;
 }
 
 /** Truncates a human-readable reason to the decoder's limit, allowing four UTF-8 bytes per character. */

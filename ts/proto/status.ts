@@ -278,13 +278,11 @@ export interface ReplicaFault {
   readonly shard: number;
   /**
    * - `noData`: the replica votes, but its data is damaged or has not arrived yet.
-   * - `logRepair`: the meta group's replica does not vote until its log is repaired.
-   * - `lost`: the replica's log is damaged. It is stopped until its shard has replaced it.
    * - `refused`: the node does not create the replica, because it may have used the same id before.
    * - `notCreated`: the node has yet to apply the split that creates the replica, or to be asked to create the replica.
    * - `retained`: the replica is stopped for good. Its data is kept until another replica confirms an intact copy.
    */
-  readonly cause: 'noData' | 'logRepair' | 'lost' | 'refused' | 'notCreated' | 'retained';
+  readonly cause: 'noData' | 'refused' | 'notCreated' | 'retained';
 }
 
 /**

@@ -11,10 +11,7 @@ import type { Role } from './ready.js';
 export class CandidateState {
   /** This replica's disk health, which sets its election priority: the worse the health, the later it campaigns. */
   health: Health = 'healthy';
-  /**
-   * False while the replica may have forgotten a vote that it cast, for example after disk corruption. It must then
-   * neither vote nor campaign.
-   */
+  /** False while the replica must neither vote nor campaign. See `RaftNode.setVotingEnabled`. */
   votingEnabled = true;
   readonly #config: RaftConfig;
   readonly #log: RaftLog;

@@ -381,7 +381,7 @@ export class LeaderState {
     this.#mayHaveMessages = true;
   }
 
-  // SAFETY: a follower can lose entries that it has acknowledged, through disk corruption.
+  // SAFETY: a learner is created again, without the entries that it has acknowledged, after an undetected rollback.
   // Claim:   the leader never again counts or waits for an acknowledgement of the lost entries.
   // Why:     the follower's progress is reset, and gets a new session. Replies to earlier messages carry an older
   //          session and are ignored.

@@ -268,17 +268,13 @@ export class RaftNode {
   }
 
   /**
-   * Enables or disables voting and campaigning. The caller disables them while the replica may have forgotten a vote
-   * that it cast, for example after disk corruption. The replica still follows a leader and acknowledges entries; the
-   * handshake between nodes verifies its membership separately.
+   * Enables or disables voting and campaigning. The caller disables them while the replica may not know a vote that was
+   * cast under its id, for example by a copy of its node.
    *
    * When voting is enabled again, the replica records a vote for its current leader, so that it cannot vote for another
    * candidate in this term.
-   *
-   * @param minTerm - The highest term known from peers. The replica advances to it if its own term is lower.
    */
-  setVotingEnabled(enabled: boolean, minTerm = 0): void {
-    if (minTerm > this.term) this.#becomeFollower(minTerm, 0);
+  setVotingEnabled(enabled: boolean): void {
     const candidateState = this.#candidateState;
     if (enabled && !candidateState.votingEnabled && this.#leader !== 0 && this.#hardState.vote === 0)
       this.#hardState.voteFor(this.#leader);

@@ -244,7 +244,6 @@ function writeStorage(out: Exposition, metrics: MetricsSnapshot): void {
   out.counter('eraft_snapshot_sent_bytes_total', 'Bytes of snapshots sent', metrics.snapshotSentBytes);
   out.counter('eraft_snapshot_received_bytes_total', 'Bytes of snapshots received', metrics.snapshotReceivedBytes);
   out.gauge('eraft_log_queued_bytes', 'Log bytes that are not yet durable', metrics.queuedBytes);
-  out.gauge('eraft_log_damaged', '1 while a corrupted log prevents this node from voting', metrics.logDamaged);
   out.gauge('eraft_store_damaged', '1 while this node has a damaged store', metrics.storeDamaged);
   out.counter('eraft_store_rebuilds_total', 'Stores discarded for a rebuild from peers', metrics.storeRebuilds);
   out.gauge(

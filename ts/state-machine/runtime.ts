@@ -235,7 +235,8 @@ export class StateMachineRuntime {
     this.#waiters.rejectAll(this.#createRejection);
     this.#transport.end(this.#createRejection(undefined));
     this.leadership.stop('failed');
-    this.#options.onFailed(this.#createRejection(undefined));
+    const isLogLost = EraftError.is(error) && error.code === 'ERAFT_LOG_LOST';
+    this.#options.onFailed(isLogLost ? error : this.#createRejection(undefined));
   }
 }
 

@@ -13,8 +13,6 @@ export interface DamageRecord {
   readonly stopped: ByGroup<number>;
   /** The groups that have a log, but whose state was lost with a damaged store. A snapshot must replace it. */
   readonly missing: readonly number[];
-  /** True if the log of this data directory has ever been corrupt or rolled back. It stays true after the repair. */
-  readonly hasLostLog: boolean;
   /** The groups whose committed entries a leader has contradicted, each with a description. */
   readonly conflicts: ByGroup<string>;
 }

@@ -13,15 +13,17 @@ export interface IncarnationStore {
   /** Returns whether `incarnation` is one of this data directory's. */
   has(incarnation: string): boolean;
   /**
-   * Returns the saved *membership record*: this node's list of its peers and of the incarnations that it has seen of
-   * them, as opaque bytes. It is not the Raft configuration. Empty if none was ever saved.
+   * Returns the saved *membership record*: this node's list of its peers and of the last incarnation that it has seen
+   * of each, as opaque bytes. It is not the Raft configuration. Empty if none was ever saved.
    */
   membershipRecord(): Uint8Array;
   /** Replaces the membership record. The write is asynchronous, and is retried until it succeeds. */
   setMembershipRecord(record: Uint8Array): void;
   /**
-   * Marks the directory as possibly rolled back. Later starts report each present group as damaged, until it is removed
-   * or `Storage.setRepaired` is called for it. The write is asynchronous, and is retried until it succeeds.
+   * Durably records that the directory was rolled back. The storage engine then fails with `ERAFT_LOG_LOST`, and so does
+   * every later start.
+   *
+   * @throws {@link EraftError} (rejects) `ERAFT_IO` or `ERAFT_DISK_FULL`, in which case the call must be repeated.
    */
-  setRollbackSuspected(reason: string): void;
+  recordRollback(reason: string): Promise<void>;
 }

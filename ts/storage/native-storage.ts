@@ -35,7 +35,7 @@ const PROGRESS_FIELD_COUNT = 19;
  * Opens a data directory, or initializes it if it is empty. Reads the WAL and opens RocksDB on background threads.
  *
  * @throws {@link EraftError} `ERAFT_DATA_LOCKED`, `ERAFT_DATA_MISMATCH`, `ERAFT_DATA_DAMAGED`, `ERAFT_DATA_VERSION`,
- *   `ERAFT_IO` or `ERAFT_CONFIG`.
+ *   `ERAFT_LOG_LOST`, `ERAFT_IO` or `ERAFT_CONFIG`.
  */
 export async function openStorage(options: StorageOptions): Promise<Storage> {
   const callback = progressCallback(options.onProgress);
@@ -108,7 +108,7 @@ function bindStorage(engine: Engine, callback: { disable(): void }, options?: St
     snapshots: bindSnapshots(native, options),
     leases: bindLeases(native),
     damage: bindDamage(native),
-    incarnations: bindIncarnations(native),
+    incarnations: bindIncarnations(native, options),
     usersFile: native,
     token: engine.token,
     identity: native.identity(),
@@ -321,6 +321,13 @@ function bindSnapshots(native: BoundEngine, options: StorageOptions | undefined)
   };
 }
 
-function bindIncarnations(native: BoundEngine): IncarnationStore {
-  return { ...native, current: native.incarnation(), followsCrash: native.followsCrash(), has: native.hasIncarnation };
+function bindIncarnations(native: BoundEngine, options: StorageOptions | undefined): IncarnationStore {
+  const record = options?.mode === 'stepped' ? native.recordRollbackSync : native.recordRollback;
+  return {
+    ...native,
+    current: native.incarnation(),
+    followsCrash: native.followsCrash(),
+    has: native.hasIncarnation,
+    recordRollback: (reason) => awaitNative(async () => record(reason)),
+  };
 }

@@ -116,7 +116,10 @@ export interface InspectedDataDir {
   readonly uninitialized: boolean;
   /** The id of the snapshot from which the directory was restored. Absent if the directory started empty. */
   readonly backup?: string;
+  /** Absent if the log is missing or corrupt. */
   readonly log?: InspectedLog;
+  /** The reason why a start would fail with `ERAFT_LOG_LOST`. */
+  readonly logLoss?: string;
   /** Null if the store has never been flushed. */
   readonly store: readonly InspectedStoreGroup[] | null;
 }

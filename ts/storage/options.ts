@@ -107,22 +107,18 @@ export interface StorageOptions extends Overrides<StorageTuning> {
   /** Whether to fail with `ERAFT_DATA_MISSING` instead of creating a new store. Default: false. */
   readonly mustExist?: boolean | undefined;
   /**
-   * Whether to record incarnations. Every running node does. Default: true if `repair` is enabled,
-   * because `repair` implies that the node has peers.
+   * Whether to open a directory whose store is too damaged to open, so that peers can rebuild it. See
+   * `DamageRecord.missing`. Default: false.
    */
-  readonly trackIncarnations?: boolean | undefined;
+  readonly rebuildStore?: boolean | undefined;
   /**
-   * Whether to open a directory with a corrupt WAL, instead of failing with `ERAFT_DATA_DAMAGED`. Default: false.
-   *
-   * A store that is too damaged to open is then accepted too; see `DamageRecord.missing`.
+   * Whether to open a directory that has lost part of its log, instead of failing with `ERAFT_LOG_LOST`. This is only
+   * for unsafe recovery: no node may run with it. Default: false.
    *
    * The log is recovered up to the corruption. The remainder is set aside in the directory, and nothing is deleted.
-   * `GroupRecovery.damaged` describes what may be missing. It is reported on every start until `Storage.setRepaired` is
-   * called. Until then, the replica must neither vote nor acknowledge entries.
-   *
-   * Use this only if peers can resend the lost entries: a single node would lose acknowledged writes.
+   * `GroupRecovery.damaged` describes the loss, and every later start without this option fails.
    */
-  readonly repair?: boolean | undefined;
+  readonly salvageLog?: boolean | undefined;
   /**
    * Random bytes, as 64 hex digits, from which the storage engine derives new ids and the salt that tells current WAL
    * frames from stale ones. They must differ on each start. Default: from the operating system.
@@ -144,8 +140,8 @@ export function toEngineOptions(options: Omit<StorageOptions, 'onProgress'>): En
     mode: options.mode ?? 'threads',
     memoryDisk: options.memoryDisk,
     mustExist: options.mustExist ?? false,
-    trackIncarnations: options.trackIncarnations ?? options.repair ?? false,
-    repair: options.repair ?? false,
+    rebuildStore: options.rebuildStore ?? false,
+    salvageLog: options.salvageLog ?? false,
     // The simulator's in-memory disks use no descriptors, and must not depend on the machine.
     storeFilesMax: descriptorShares(isOnRealDisk ? undefined : Number.POSITIVE_INFINITY).store,
     directIo: isOnRealDisk, // The WAL falls back to buffered writes if the file system requires that.

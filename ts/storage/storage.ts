@@ -6,7 +6,6 @@ import type { IncarnationStore } from './incarnation-store.js';
 import type { LeaseStore } from './lease-store.js';
 import type { LogStore } from './log-store.js';
 import type {
-  EngineDamage,
   EngineDigest,
   EngineDurable,
   EngineGroup,
@@ -23,15 +22,9 @@ import type { UsersFile } from './users-file.js';
 /**
  * The state of one group's log and store when the data directory was opened.
  *
- * If `damaged` is set, only a prefix of the log was recovered, and the replica may have lost a vote or entries that it
- * acknowledged. `damaged.highestTerm` and `damaged.highestIndex` are the highest term and index of which the disk has
- * any trace. If `damaged.known` is false, even later ones may have been lost.
- *
- * The replica may vote and acknowledge again once a leader whose term is at least `highestTerm` has sent it all entries
- * up to `highestIndex`, and `setRepaired` was called.
+ * `damaged` is set only with `StorageOptions.salvageLog`, if the log may lack entries that the replica acknowledged.
  */
 export type GroupRecovery = Readonly<EngineGroup>;
-export type LogDamage = Readonly<EngineDamage>;
 /** Identifies the data directory and the node that it belongs to. */
 export type StorageIdentity = Readonly<EngineIdentity>;
 /** The storage engine's counters and gauges. */
@@ -150,13 +143,6 @@ export interface Storage {
    * node's life, before its first vote or acknowledgement.
    */
   markInitialized(): void;
-  /**
-   * Clears the group's `damaged` mark, after it has recovered everything that it may have acknowledged. Blocks until
-   * that is durable.
-   *
-   * @throws {@link EraftError} `ERAFT_IO` or `ERAFT_DISK_FULL`, in which case the mark remains.
-   */
-  setRepaired(group: number): void;
   /** Returns statistics for metrics. Each call allocates. */
   stats(): StorageStats;
   /**

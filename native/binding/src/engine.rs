@@ -36,7 +36,7 @@ use crate::tasks::{Blocking, to_notify};
 ///
 /// Indexes, terms, revisions and WAL sequence numbers are integers below 2^53. Buffers are borrowed
 /// only for the duration of a call; data that is needed later is copied. Only `markInitialized`,
-/// `setRepaired`, `digest` and `alterValue` block on the disk.
+/// `recordRollbackSync`, `digest` and `alterValue` block on the disk.
 /// Thrown errors have an ERAFT_* name as their `code`. An `Output`, `Lookup`, `LeaseCheck` or
 /// `VerifiedBatch` is returned as a number, which ts/storage/outcomes.ts decodes.
 #[napi]
@@ -77,7 +77,7 @@ impl Engine {
     /// alive, and is never called in stepped mode.
     ///
     /// Rejects with ERAFT_DATA_LOCKED, ERAFT_DATA_MISMATCH, ERAFT_DATA_DAMAGED, ERAFT_DATA_VERSION,
-    /// ERAFT_IO, ERAFT_CONFIG.
+    /// ERAFT_LOG_LOST, ERAFT_IO, ERAFT_CONFIG.
     #[napi(
         catch_unwind,
         ts_args_type = "options: EngineOptions, onProgress: () => void",
@@ -289,12 +289,18 @@ impl Engine {
             .save_users(engine::SavedUsers { revision, table })?)
     }
 
-    /// Records that this data directory may have been rolled back, and so may have lost votes or
-    /// entries. Every later start reports the reason in `EngineGroup.damaged`, until `setRepaired`
-    /// has been called for each group. Persisted in the background.
+    /// Durably records that this data directory was rolled back, and then fails the engine with
+    /// ERAFT_LOG_LOST. Rejects with ERAFT_IO or ERAFT_DISK_FULL if the call must be repeated.
+    #[napi(catch_unwind, ts_return_type = "Promise<void>")]
+    pub fn record_rollback(&self, reason: String) -> AsyncTask<Blocking<()>> {
+        let handle = self.handle.clone();
+        Blocking::spawn(move || handle.record_rollback(&reason))
+    }
+
+    /// Like `recordRollback`, on the calling thread, so that stepped mode stays deterministic.
     #[napi(catch_unwind)]
-    pub fn set_rollback_suspected(&self, reason: String) -> Result<()> {
-        Ok(self.handle.set_rollback_suspected(&reason)?)
+    pub fn record_rollback_sync(&self, reason: String) -> Result<()> {
+        Ok(self.handle.record_rollback(&reason)?)
     }
 
     /// Enables the next `onProgress` call, and writes these numbers into `out`: durableSeq,
@@ -698,13 +704,6 @@ impl Engine {
     #[napi(catch_unwind)]
     pub fn durable_log(&self, group: u32) -> Result<EngineDurable> {
         Ok(EngineDurable::from(self.handle.durable_log(group)?))
-    }
-
-    /// Durably marks the group's damaged log as repaired: its peers have resent everything that
-    /// this replica may have acknowledged. Blocks until the mark is on disk.
-    #[napi(catch_unwind)]
-    pub fn set_repaired(&self, group: u32) -> Result<()> {
-        Ok(self.handle.set_repaired(group)?)
     }
 
     /// Returns the index just before the first entry that the log still holds.

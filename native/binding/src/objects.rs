@@ -70,8 +70,7 @@ pub struct EngineGroup {
     pub applied_revision: f64,
     /// The last applied index that the store has flushed to disk.
     pub flushed_index: f64,
-    /// Set if the log may have lost entries or votes. It stays set until `Engine.setRepaired` is
-    /// called, after the replica has recovered from its peers.
+    /// Set if the log may have lost entries. Only `EngineOptions.salvageLog` opens such a log.
     pub damaged: Option<EngineDamage>,
 }
 
@@ -82,24 +81,11 @@ pub struct EngineConf {
     pub conf: Uint8Array,
 }
 
-/// An estimate of what a group's log contained before it was damaged.
+/// The reason why a log may have lost entries.
 #[napi(object)]
 pub struct EngineDamage {
     /// A human-readable description of the damage.
     pub description: String,
-    /// The highest index that the log is known to have reached, judging by its readable parts and
-    /// by the store's applied index.
-    pub highest_index: f64,
-    /// The highest term found in the readable parts of the log; `highestTermVote` is the vote in
-    /// that term. `EngineGroup.term` and `EngineGroup.vote` already reflect both values.
-    pub highest_term: f64,
-    pub highest_term_vote: f64,
-    /// True if `highestIndex` and `highestTerm` are exact. False if later entries or votes may have
-    /// been lost without a trace, so that they are only lower bounds.
-    pub known: bool,
-    /// True if, at this start, the store had applied more entries than could be read from the
-    /// damaged log. The log is now empty and starts after the store's applied index.
-    pub store_ahead: bool,
 }
 
 impl From<&GroupRecovery> for EngineGroup {
@@ -136,14 +122,10 @@ impl From<&GroupRecovery> for EngineGroup {
             applied_index: to_js_number(recovered.applied.index),
             applied_revision: to_js_number(recovered.applied.revision),
             flushed_index: to_js_number(recovered.flushed),
-            damaged: log.damage.as_ref().map(|damage| EngineDamage {
-                description: damage.description.clone(),
-                highest_index: to_js_number(damage.highest_index.max(recovered.applied.index)),
-                highest_term: to_js_number(damage.highest_term),
-                highest_term_vote: vote_to_js(damage.highest_term_vote),
-                known: damage.is_exact,
-                store_ahead: recovered.store_ahead,
-            }),
+            damaged: log
+                .damage
+                .clone()
+                .map(|description| EngineDamage { description }),
         }
     }
 }

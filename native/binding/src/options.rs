@@ -37,12 +37,10 @@ pub struct EngineOptions {
     pub memory_disk: Option<String>,
     /// Whether to reject a directory that has no database yet, instead of creating one.
     pub must_exist: bool,
-    /// Whether to record each start (an incarnation), so that peers can detect that the directory
-    /// was replaced by an older copy. Needed if the node has peers or may get some.
-    pub track_incarnations: bool,
-    /// Whether to open a directory with a corrupt log or store, so that peers can repair it. See
-    /// `EngineGroup.damaged`.
-    pub repair: bool,
+    /// Whether to open a directory whose store is too damaged to open, so that peers can rebuild it.
+    pub rebuild_store: bool,
+    /// Whether to open a directory that has lost part of its log. See `EngineGroup.damaged`.
+    pub salvage_log: bool,
     /// The maximum size of a WAL file (a segment).
     pub segment_bytes: f64,
     /// The bytes of recent log entries that the WAL keeps in memory.
@@ -105,8 +103,8 @@ impl EngineOptions {
             stepped,
             memory_disk: self.memory_disk,
             must_exist: self.must_exist,
-            track_incarnations: self.track_incarnations,
-            repair: self.repair,
+            rebuild_store: self.rebuild_store,
+            salvage_log: self.salvage_log,
             segment_bytes: to_u64("segmentBytes", self.segment_bytes)?,
             tail_bytes: to_usize("tailBytes", self.tail_bytes)?,
             frame_bytes_max: to_usize("frameBytesMax", self.frame_bytes_max)?,

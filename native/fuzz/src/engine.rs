@@ -105,7 +105,7 @@ fn sample_damage() -> Samples {
 fn sample_incarnations() -> Samples {
     let mut incarnations = Incarnations::default();
     incarnations.membership_record = "{}".into();
-    incarnations.rollback_reason = Some("an old copy".into());
+    incarnations.log_loss = Some("an old copy".into());
     incarnations.begin(1);
     incarnations.begin(u64::MAX);
     vec![incarnations.encode()]

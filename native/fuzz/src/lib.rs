@@ -24,7 +24,7 @@ pub const REQUESTS: Target = command::REQUESTS;
 /// The encoded form of Raft log entries.
 pub const RECORDS: Target = command::RECORDS;
 /// The write-ahead log's files.
-pub const LOG: Target = &[wal::SEGMENT, wal::ITEMS, wal::REPAIR_STATE];
+pub const LOG: Target = &[wal::SEGMENT, wal::ITEMS, wal::SALVAGE_STATE];
 /// The small metadata files of a data directory, and ids in text form.
 pub const FILES: Target = engine::FILES;
 pub const SNAPSHOT: Target = &[snapshot::PARTS];
@@ -38,6 +38,6 @@ pub const MACHINE: Target = &[
     store::READ_REQUESTS,
     store::FORGED_ROWS,
     redis::SCRIPT,
-    wal::REPAIR,
+    wal::SALVAGE,
     snapshot::FILE,
 ];

@@ -1,7 +1,7 @@
 //! Fuzzers for the WAL's file formats, which `wal/layout.rs` describes.
 //!
 //! test/unit/fuzz/complete.test.ts requires this file to name every decoder that it covers. These
-//! are reached indirectly: `FrameHeader::decode`, `GroupRepairState::decode` (repair_state.rs),
+//! are reached indirectly: `FrameHeader::decode`, `SalvagedLog::decode` (salvage_state.rs),
 //! `Item::decode` and `decode_base` (items.rs), and salvage.rs. `parse_submission` is
 //! `submit::parse`.
 
@@ -10,12 +10,11 @@ use std::path::Path;
 use eraft_core::record::{KIND_CONF, KIND_NOOP};
 use eraft_core::sys::{FileSystem, MemoryFileSystem, write_file_durably};
 use eraft_core::wal::internals::{
-    CheckpointedGroup, FrameScanner, GroupRepairState, IntactRange, Item, Rebase, RepairState,
-    Replayer, SalvageScan, Stage, items, parse_submission, recover_or_repair, segment_numbers,
-    segment_path, u32_at,
+    CheckpointedGroup, FrameScanner, IntactRange, Item, Rebase, Replayer, SalvageScan,
+    SalvageState, SalvagedLog, Stage, items, parse_submission, segment_path, u32_at,
 };
 use eraft_core::wal::layout::*;
-use eraft_core::wal::{Base, Batch, Damage, HardState, WalError};
+use eraft_core::wal::{Base, Batch, HardState, RecoveredWal, WalError};
 
 use crate::command::{repair_record_checksums, sample_record};
 use crate::decoder::{Decoder, Samples, fix_checksum, fix_leading_checksum, length_at};
@@ -31,23 +30,23 @@ pub(crate) const ITEMS: Decoder = Decoder::new(
             .is_some()
     },
 );
-/// Fuzzes the file named `damage`, which records the progress of a repair.
-pub(crate) const REPAIR_STATE: Decoder =
-    Decoder::new("repair-state", sample_repair_states, |bytes| {
+/// Fuzzes the file named `damage`, which records the progress of a salvage.
+pub(crate) const SALVAGE_STATE: Decoder =
+    Decoder::new("salvage-state", sample_salvage_states, |bytes| {
         fix_leading_checksum(bytes);
-        RepairState::decode(bytes)
-            .map(|repair_state| {
+        SalvageState::decode(bytes)
+            .map(|salvage_state| {
                 assert_eq!(
-                    RepairState::decode(&repair_state.encode()),
-                    Some(repair_state)
+                    SalvageState::decode(&salvage_state.encode()),
+                    Some(salvage_state)
                 )
             })
             .is_some()
     });
-/// Fuzzes the repair of a corrupted WAL. Each run may allocate 1 MiB beyond the usual memory limit,
+/// Fuzzes the salvage of a corrupted WAL. Each run may allocate 1 MiB beyond the usual memory limit,
 /// which depends on the input size.
-pub(crate) const REPAIR: Decoder =
-    Decoder::new("log-repair", sample_segments, open_and_repair).with_base_allowance(1 << 20);
+pub(crate) const SALVAGE: Decoder =
+    Decoder::new("log-salvage", sample_segments, open_and_salvage).with_base_allowance(1 << 20);
 
 /// Stands in for the random value that marks a segment's frames.
 const SALT: u64 = 7;
@@ -99,21 +98,16 @@ fn fuzz_segment(bytes: &mut [u8]) -> bool {
     !groups.is_empty()
 }
 
-/// Checks that a WAL that was opened with repair can then be opened without it.
-fn open_and_repair(bytes: &mut [u8]) -> bool {
+/// Checks that a WAL that was salvaged can be opened again.
+fn open_and_salvage(bytes: &mut [u8]) -> bool {
     fix_segment_checksums(bytes);
     let fs = MemoryFileSystem::new();
     let dir = Path::new("/log");
     fs.create_dir(dir).unwrap();
     write_file_durably(&fs, &segment_path(dir, 1), bytes).unwrap();
-    let list_segments = || Ok(segment_numbers(&fs.list(dir).unwrap()));
-    // With a list of groups, `open` repairs a corrupted WAL and reports those groups as
-    // damaged. Without a list, corruption is an error.
-    let open = |groups: Option<&[u32]>| {
-        recover_or_repair(&fs, dir, list_segments, groups, /* repair id */ 7)
-    };
-    open(Some(&[1]))
-        .map(|_| drop(open(None).unwrap()))
+    let open = || RecoveredWal::salvaged(&fs, dir, /* groups */ &[1], /* salvage id */ 7);
+    open()
+        .map(|_| drop(open().unwrap()))
         .map_err(|error| {
             assert!(
                 matches!(
@@ -236,21 +230,17 @@ fn build_segment(frames: &[(FrameKind, &[Item<'_>], &[u8])]) -> Vec<u8> {
     bytes
 }
 
-fn sample_repair_states() -> Samples {
-    let group = GroupRepairState {
+fn sample_salvage_states() -> Samples {
+    let group = SalvagedLog {
         group: 1,
-        damage: Damage {
-            description: "torn".into(),
-            ..Damage::default()
-        },
         base: Base::default(),
         conf: Some((4, "members".into())),
-        repaired: false,
     };
     vec![
-        RepairState {
+        SalvageState {
             stage: Stage::Planned,
             id: 5,
+            description: "torn".into(),
             intact: Some(IntactRange {
                 last_segment: 1,
                 ..IntactRange::default()

@@ -206,20 +206,16 @@ export const PEERS: Target = {
     check: ({ headLength, length }) => assert.ok(headLength <= length && length <= FRAME_BYTES_MAX),
   }),
   'peer-hello': peerFrameDecoder(decodePeerHello, encodePeerHello, {
-    ...{ version: '0.1.0', levelMax: 1, bootstrapId: 'f', cluster: 'c', node: 1, to: 2, term: 3, frameBytesMax: 4 },
+    ...{ version: '0.1.0', levelMax: 1, bootstrapId: 'f', cluster: 'c', node: 1, to: 2, frameBytesMax: 4 },
     ...{
       directoryId: DIRECTORY_ID,
       knownDirectoryId: DIRECTORY_ID,
       incarnation: DIRECTORY_ID,
-      knownIncarnations: [DIRECTORY_ID],
+      knownIncarnation: DIRECTORY_ID,
       confirmedIncarnation: DIRECTORY_ID,
       isUninitialized: true,
-      isLogDamaged: true,
-      hasHeardIntactQuorum: true,
-      voters: [1, 2, 3],
-      outgoing: [],
     },
-    ...{ clientAddress: 'a:1', peerAddress: 'a:2', members: [1, 2], nextId: 3, labels: { zone: 'a' } },
+    ...{ clientAddress: 'a:1', peerAddress: 'a:2', labels: { zone: 'a' } },
   }),
   'peer-refusal': peerFrameDecoder(decodePeerRefusal, encodePeerRefusal, {
     code: 'ERAFT_CONFIG',

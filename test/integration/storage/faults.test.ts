@@ -56,7 +56,7 @@ test('a bit flip in acknowledged entries fails the open and leaves the file unch
   writeFileSync(segment, damaged);
   await assert.rejects(
     StorageDriver.open({ dir }),
-    goldenError('damaged log', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }),
+    goldenError('damaged log', 'ERAFT_LOG_LOST', { mask: maskNumbers }),
   );
   assert.deepEqual(readFileSync(segment), damaged, 'a failed open must not modify the segment');
   writeFileSync(segment, before);
@@ -79,13 +79,13 @@ test('a corrupt RocksDB manifest fails the open with ERAFT_DATA_DAMAGED', async 
   );
 });
 
-test('a missing WAL next to a non-empty store fails the open with ERAFT_DATA_DAMAGED', async (t) => {
+test('a missing WAL next to a non-empty store fails the open with ERAFT_LOG_LOST', async (t) => {
   const dir = makeTempDir(t);
   await writeTwentyEntries(dir);
   rmSync(join(dir, 'log'), { recursive: true });
   await assert.rejects(
     StorageDriver.open({ dir }),
-    goldenError('missing log', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }),
+    goldenError('missing log', 'ERAFT_LOG_LOST', { mask: maskNumbers }),
   );
 });
 
@@ -266,13 +266,13 @@ test('the in-memory disk supports a capacity limit, bit rot, durable-state queri
   assert.match(corruptMemoryDisk('controls', /* seed */ 1) ?? '', /\/data\/log\/0000000000000001\.log/);
   await assert.rejects(
     StorageDriver.open(inMemoryOptions('controls', 2)),
-    goldenError('damaged log in memory', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }),
+    goldenError('damaged log in memory', 'ERAFT_LOG_LOST', { mask: maskNumbers }),
   );
   deleteMemoryDisk('controls');
   assert.equal(corruptMemoryDisk('controls', /* seed */ 1), undefined);
 });
 
-test('a corrupt WAL opens with the repair option, and is reported as damaged until setRepaired() is called', async (t) => {
+test('a corrupt WAL opens only with the salvageLog option, even after it was salvaged', async (t) => {
   const dir = makeTempDir(t);
   await writeTwentyEntries(dir);
   const logDir = join(dir, 'log');
@@ -284,27 +284,15 @@ test('a corrupt WAL opens with the repair option, and is reported as damaged unt
   const offset = damaged.indexOf('value-7');
   damaged[offset] = (damaged[offset] ?? 0) ^ 1;
   writeFileSync(join(logDir, name), damaged);
-  // The first open repairs the WAL. The second, without the option, must still report the damage.
-  for (const repair of [true, false]) {
-    const driver = await StorageDriver.open({ dir, repair });
+  for (let round = 0; round < 2; round++) {
+    const driver = await StorageDriver.open({ dir, salvageLog: true });
     const [group] = driver.storage.recoveredGroups();
     assert.ok(group?.damaged);
-    const { description, ...damageInfo } = group.damaged;
-    assertMentions(description, name);
-    assertGolden('description of the damage', maskNumbers(description));
-    // `highestIndex`, `highestTerm` and `highestTermVote` describe the latest state that the lost part may have held,
-    // and `known` says that they are exact. `storeAhead` says that the store had applied more than the log still held,
-    // which is true only at the first open.
-    assert.deepEqual(damageInfo, {
-      highestIndex: 20,
-      highestTerm: 0,
-      highestTermVote: 0,
-      known: true,
-      storeAhead: repair,
-    });
+    assertMentions(group.damaged.description, name);
+    assertGolden('description of the damage', maskNumbers(group.damaged.description));
     assert.deepEqual([group.lastIndex, group.compactedIndex, group.appliedIndex], [20, 20, 20]);
-    if (!repair) driver.storage.setRepaired(GROUP);
     await driver.close();
+    await assert.rejects(StorageDriver.open({ dir }), errorWithCode('ERAFT_LOG_LOST'));
   }
   const keptFile = readdirSync(logDir).find(
     (fileName) => fileName.startsWith(name.slice(0, 16)) && fileName.endsWith('.damaged'),
@@ -314,10 +302,6 @@ test('a corrupt WAL opens with the repair option, and is reported as damaged unt
     damaged,
     'the corrupt segment must be kept for inspection',
   );
-  const driver = await StorageDriver.open({ dir });
-  assert.equal(driver.storage.recoveredGroups()[0]?.damaged, undefined);
-  await driver.writeAndApply(putBatch({ more: 'value' }));
-  await driver.close();
 });
 
 test('the disk is no longer reported as full after a replica removal has waited for space', async () => {

@@ -194,7 +194,7 @@ test('a node does not discard its store for a peer that has been removed without
   await harness.runFor(200);
   await harness.crash(1);
   await harness.runUntilDone(cluster.move(SHARD, [2, 3], FORCE));
-  const stale = mock.getter(replicaOf(harness, 2, SHARD), 'knownMembers', () => ({ members: [1, 2, 3], nextId: 0 }));
+  const stale = mock.getter(replicaOf(harness, 2, SHARD), 'knownMembers', () => [1, 2, 3]);
   sim.node(3).damageStore({ prefix: '7' });
   await harness.start(1);
   await harness.runFor(500);
@@ -428,7 +428,6 @@ async function rollBackNode6(harness: ShardedHarness): Promise<void> {
   harness.sim.node(6).rollBack();
   await harness.start(6);
   await harness.runFor(1_000);
-  assert.ok(harness.sim.node(6).storage?.damage.record().hasLostLog);
 }
 
 test('a paused former leader does not recreate a promoted learner on a node that was rolled back', async () => {

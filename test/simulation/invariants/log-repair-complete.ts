@@ -33,14 +33,7 @@ export class LogRepairComplete implements Invariant {
     // The repair has ended once the node is running (`multiRaft` is not null), has noticed if its data directory was
     // rolled back to an older copy, and no longer reports a repair.
     const { multiRaft, hasUndetectedRollback } = node;
-    if (
-      requiredIndex === undefined ||
-      lostImage === null ||
-      multiRaft === null ||
-      multiRaft.cluster.isRepairingLog ||
-      hasUndetectedRollback
-    )
-      return;
+    if (requiredIndex === undefined || lostImage === null || multiRaft === null || hasUndetectedRollback) return;
     this.#requiredIndex.delete(replica);
     for (let index = 1; index <= requiredIndex; index++) {
       const term = this.#context.committed[index - 1]?.term ?? 0;

@@ -33,7 +33,7 @@ export class RollbackDetected implements Invariant {
   onSend(from: TrackedReplica, message: Message): void {
     if (
       !from.node.hasUndetectedRollback ||
-      from.node.multiRaft?.cluster.isRepairingLog === true ||
+      from.node.multiRaft?.cluster.isStopped === true ||
       !BINDING_MESSAGES.has(message.type)
     )
       return;

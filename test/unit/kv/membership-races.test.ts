@@ -9,7 +9,6 @@ import { test } from 'node:test';
 import { toBuildInfo } from '../../../ts/base/feature-level.js';
 import { BUILD } from '../../../ts/base/version.js';
 import type { RaftNode } from '../../../ts/raft/raft-node.js';
-import { parseBitRot } from '../../simulation/disk.js';
 import { goldenFile } from '../../support/golden.js';
 import { assertMentions, maskNumbers } from '../../support/messages.js';
 import { errorCodeOrKind, membersFrame, putFrame } from '../../support/simulated/frames.js';
@@ -280,42 +279,4 @@ test('when the leader crashes, a removed node redirects its clients to the new l
     'the removed node to redirect to the new leader',
     10_000,
   );
-});
-
-test('a repaired replica has the current configuration, even if its configuration entries were lost', async () => {
-  await using sim = await Simulation.start({ seed: 801 });
-  const client = new FrameClient(sim);
-  sim.waitForLeader();
-  sim.run(500);
-  const put = (): void => {
-    for (let i = 0; i < 20; i++) {
-      assert.equal(
-        errorCodeOrKind(client.call(sim.waitForLeader(), putFrame([{ key: 'k', value: `${i}` }]))),
-        'written',
-      );
-      sim.run(5);
-    }
-  };
-  put();
-  for (let i = 0; i < 2; i++) await joinNode(sim, client);
-  changeMembership(sim, client, { type: 'voters', count: 5 });
-  sim.runUntil(() => raft(sim, sim.waitForLeader()).conf.voters.length === 5, 'five voters');
-  sim.run(1_000);
-  put();
-  const leader = sim.waitForLeader();
-  const damaged = sim.node([1, 2, 3].find((id) => id !== leader) ?? 0);
-  await damaged.stop();
-  // Try seeds until the corruption hits one of frames 2 to 9 of the WAL file, which precede the configuration entries.
-  // Recovery will discard the log from that frame on. The log then continues after the store's applied index.
-  for (let seed = 1; ; seed++) {
-    damaged.copyDirectory();
-    const frame = parseBitRot(damaged.injectBitRot(seed))?.frame ?? 0;
-    if (frame >= 2 && frame <= 9) break;
-    // The corruption hit another frame, so restore the copy of the directory.
-    damaged.rollBack();
-  }
-  await damaged.start();
-  sim.runUntil(() => damaged.multiRaft?.cluster.isRepairingLog === false, 'log repair to finish', 30_000);
-  assert.deepEqual(raft(sim, damaged.id).conf.voters, [1, 2, 3, 4, 5]);
-  assert.deepEqual(damaged.multiRaft?.membership.ids, [1, 2, 3, 4, 5]);
 });

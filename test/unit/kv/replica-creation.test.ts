@@ -1,11 +1,10 @@
 // Tests replicas that are created on a node whose data directory was *rolled back* (replaced with an older copy), or
 // that start with an empty log. Neither may cause the loss of an acknowledged write.
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { type TestContext, test } from 'node:test';
 import { loadAddon } from '../../../ts/storage/native.js';
 import { errorCodeOrKind, putFrame, readFrame } from '../../support/simulated/frames.js';
 import {
-  base64,
   pauseApply,
   replicaOn,
   requestPlacement,
@@ -88,32 +87,18 @@ async function assertWriteSurvivesLeaderCrash(sim: Simulation, { leader, lagging
   await assertValue(sim, lagging, 'confirmed');
 }
 
-test('a node rolled back to before a split does not recreate its replica of the child shard as a voter', async () => {
-  await using sim = await Simulation.start({ seed: 941, ids: [1, 2, 3, 4, 5] });
-  const metaLeader = sim.waitForLeader();
-  const [leader = 0, lagging = 0, rolledBack = 0] = sim.ids.filter((id) => id !== metaLeader);
-  const members = { leader, lagging, rolledBack };
-  await copyDataDir(sim, rolledBack);
-  await requestPlacement(sim, metaLeader, { type: 'split', key: '' });
-  await requestPlacement(sim, metaLeader, { type: 'move', shard: SHARD, nodes: [leader, lagging, rolledBack] });
-  await writeThenRollBack(sim, members);
-  await sim.crash(leader); // The restart ends its leadership, which delays the repair of the shard on `rolledBack`.
-  for (const id of [leader, lagging, rolledBack]) await sim.start(id);
-  await runUntilAsync(
-    sim,
-    () => sim.node(rolledBack).multiRaft?.cluster.isRepairingLog === true,
-    'the peers to report the rollback',
-  );
-  await runUntilAsync(
-    sim,
-    () => sim.node(rolledBack).multiRaft?.cluster.isRepairingLog === false,
-    'the meta group replica to be repaired',
-  );
-  await runForAsync(sim, 100);
-  await assertWriteSurvivesLeaderCrash(sim, members);
-});
+/**
+ * Starts the rolled-back node, which notices nothing, because no peer can show it the rollback: its copy knows every
+ * incarnation, as a snapshot of a running node does, and lacks the replica whose position the peers remember.
+ */
+async function startWithUndetectedRollback(t: TestContext, sim: Simulation, members: ShardMembers): Promise<void> {
+  t.mock.method(loadAddon().Engine.prototype, 'hasIncarnation', () => true);
+  for (const id of [members.lagging, members.rolledBack]) await sim.start(id);
+  await runForAsync(sim, 2_000);
+  assert.equal(sim.node(members.rolledBack).failure, null);
+}
 
-test('a node rolled back to before a move does not recreate its replica as a voter, even at the request of the leader', async () => {
+test('a node rolled back to before a move does not recreate its replica as a voter, even at the request of the leader', async (t) => {
   await using sim = await Simulation.start({ seed: 942, ids: [1, 2, 3, 4, 5] });
   const metaLeader = sim.waitForLeader();
   const [leader = 0, lagging = 0, rolledBack = 0, formerMember = 0] = sim.ids.filter((id) => id !== metaLeader);
@@ -125,43 +110,9 @@ test('a node rolled back to before a move does not recreate its replica as a vot
   await copyDataDir(sim, rolledBack);
   await requestPlacement(sim, metaLeader, { type: 'move', shard: SHARD, nodes: [leader, lagging, rolledBack] });
   await writeThenRollBack(sim, members);
-  for (const id of [lagging, rolledBack]) await sim.start(id);
-  await runUntilAsync(
-    sim,
-    () => sim.node(rolledBack).multiRaft?.cluster.isRepairingLog === true,
-    'the peers to report the rollback',
-  );
-  // The leader is still running, and asks the node to create its missing replica. Stop waiting if the node does so.
-  const isRepairedOrRecreated = (): boolean =>
-    sim.node(rolledBack).multiRaft?.cluster.isRepairingLog === false || replicaOn(sim, rolledBack, SHARD) !== undefined;
-  await runUntilAsync(sim, isRepairedOrRecreated, 'the meta group replica to be repaired');
+  await startWithUndetectedRollback(t, sim, members);
+  assert.deepEqual(sim.node(rolledBack).multiRaft?.cluster.replicaFaults, [{ shard: SHARD, cause: 'refused' }]);
   await assertWriteSurvivesLeaderCrash(sim, members);
-});
-
-test('a restart keeps a replica that was created after a rollback, while an older one is still lost', async () => {
-  await using sim = await Simulation.start({ seed: 946 });
-  const leader = sim.waitForLeader();
-  const [other = 0, rolledBack = 0] = sim.ids.filter((id) => id !== leader);
-  const stuckShard = SHARD + 1;
-  for (const key of ['', 'm']) await requestPlacement(sim, leader, { type: 'split', key: base64(key) });
-  await put(sim, leader, 'confirmed');
-  await requestPlacement(sim, leader, { type: 'move', shard: SHARD, nodes: [leader, other] });
-  // With two voters, this shard has no quorum to replace a lost replica.
-  await requestPlacement(sim, leader, { type: 'move', shard: stuckShard, nodes: [other, rolledBack] });
-  await copyDataDir(sim, rolledBack);
-  await sim.node(rolledBack).stop();
-  sim.node(rolledBack).rollBack();
-  await sim.start(rolledBack);
-  const isRepairing = (): boolean => sim.node(rolledBack).multiRaft?.cluster.isRepairingLog === true;
-  await runUntilAsync(sim, isRepairing, 'the rollback to be detected');
-  await runUntilAsync(sim, () => !isRepairing(), 'the repair to finish');
-  await runForAsync(sim, 100);
-  await requestPlacement(sim, leader, { type: 'move', shard: SHARD, nodes: [rolledBack] });
-
-  await sim.crash(rolledBack);
-  await sim.start(rolledBack);
-  await assertValue(sim, rolledBack, 'confirmed');
-  assert.deepEqual(sim.node(rolledBack).multiRaft?.cluster.replicaFaults, [{ shard: stuckShard, cause: 'lost' }]);
 });
 
 const SEGMENT_BYTES = 128 * 1024;
@@ -219,29 +170,4 @@ test('a replica of a child shard does not campaign while its log is empty', asyn
   await sim.start(leader);
   await put(sim, leader, 'after');
   await assertValue(sim, snapshotReceiver, 'after');
-});
-
-test('a node rolled back to a snapshot of its running volume elects no leader that lacks its writes', async (t) => {
-  // A simulated disk can be copied only while its node is down. A copy of a running node knows every incarnation.
-  t.mock.method(loadAddon().Engine.prototype, 'hasIncarnation', () => true);
-  await using sim = await Simulation.start({ seed: 945 });
-  const leader = sim.waitForLeader();
-  const [lagging = 0, rolledBack = 0] = sim.ids.filter((id) => id !== leader);
-  await requestPlacement(sim, leader, { type: 'split', key: '' });
-  await put(sim, leader, 'old');
-  await copyDataDir(sim, rolledBack);
-  await makeLeader(sim, leader);
-  await sim.crash(lagging);
-  await put(sim, leader, 'confirmed');
-  await runForAsync(sim, 1_500); // A ping reports the write.
-  await sim.node(rolledBack).stop();
-  sim.node(rolledBack).rollBack();
-  await sim.start(rolledBack);
-  const isRepairing = (): boolean => sim.node(rolledBack).multiRaft?.cluster.isRepairingLog === true;
-  await runUntilAsync(sim, isRepairing, 'the rollback to be detected');
-  sim.hub.partitionOneWay(leader, lagging);
-  sim.hub.partitionOneWay(lagging, leader);
-  await sim.start(lagging);
-  await assertWriteSurvivesLeaderCrash(sim, { leader, lagging, rolledBack });
-  await runUntilAsync(sim, () => !isRepairing(), 'the repair to finish');
 });

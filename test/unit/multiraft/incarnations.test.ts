@@ -1,6 +1,5 @@
 // Tests rollback detection. Nodes remember their peers' incarnations and report them back in the hello. If a peer
-// reports an incarnation that the node's directory lacks, the node was started from an older copy and must repair its
-// log.
+// reports an incarnation that the node's directory lacks, the node was started from an older copy and must stop.
 //
 // A peer records a node's new incarnation only once the node has *confirmed* the previous one by echoing it, which
 // takes one hello in each direction. In these tests, node 1 has start numbers from 1, node 2 from 100, and node 3 from
@@ -31,7 +30,7 @@ class FakeDataDir {
   /** Simulates a start of the node, with an incarnation id derived from `startNumber`. */
   open(startNumber: number): Incarnations {
     this.incarnations.push(startNumber.toString(16).padStart(16, '0'));
-    return new Incarnations(this, /* fallbackId */ '');
+    return new Incarnations(this);
   }
 
   copy(): FakeDataDir {
@@ -61,7 +60,7 @@ function buildHello(from: number, sender: Incarnations, to: number, directoryId 
     node: from,
     directoryId,
     incarnation: current,
-    knownIncarnations: sender.incarnationsOf(to, directoryIdOf(to)),
+    knownIncarnation: sender.incarnationOf(to, directoryIdOf(to)),
     confirmedIncarnation: sender.confirmFor(to),
   };
   return fields as PeerHello;
@@ -77,7 +76,10 @@ function sendHello(
   receiver: Incarnations,
   directoryId = directoryIdOf(from),
 ): string {
-  return receiver.onHello(buildHello(from, sender, to, directoryId)) ?? '';
+  const hello = buildHello(from, sender, to, directoryId);
+  const rollback = receiver.findRollback(hello);
+  if (rollback === undefined) receiver.onHello(hello);
+  return rollback ?? '';
 }
 
 test('a node that restarts repeatedly on the same data directory detects no rollback', () => {
@@ -91,7 +93,7 @@ test('a node that restarts repeatedly on the same data directory detects no roll
       [sendHello(1, node1, 2, node2), sendHello(2, node2, 1, node1), sendHello(1, node1, 2, node2)],
       ['', '', ''],
     );
-    assert.equal(node2.incarnationsOf(1, directoryIdOf(1)).at(-1), node1.current);
+    assert.equal(node2.incarnationOf(1, directoryIdOf(1)), node1.current);
   }
 });
 
@@ -105,14 +107,14 @@ test('when two hellos cross, the node sends another one so that its peer records
   node2.onHello(crossing[0]);
   assert.ok(!node1.needsNewHello(2), 'no further hello is needed before one has been received');
   node1.onHello(crossing[1]);
-  assert.notEqual(node2.incarnationsOf(1, directoryIdOf(1)).at(-1), node1.current);
+  assert.notEqual(node2.incarnationOf(1, directoryIdOf(1)), node1.current);
   assert.ok(node1.needsNewHello(2));
   sendHello(1, node1, 2, node2);
-  assert.equal(node2.incarnationsOf(1, directoryIdOf(1)).at(-1), node1.current);
+  assert.equal(node2.incarnationOf(1, directoryIdOf(1)), node1.current);
   assert.ok(!node1.needsNewHello(2));
 });
 
-test('a node started from an older copy detects the rollback on every start until it is repaired', () => {
+test('a node started from an older copy detects the rollback on every start', () => {
   const [dir1, dir2] = [new FakeDataDir(), new FakeDataDir()];
   let node2 = dir2.open(100);
   sendHello(1, dir1.open(1), 2, node2);
@@ -129,59 +131,29 @@ test('a node started from an older copy detects the rollback on every start unti
       assert.equal(sendHello(1, restored, 2, node2), '');
       assertGolden('older copy of a data directory', maskNumbers(sendHello(2, node2, 1, restored)));
     }
-    // Start 3 ends without a repair, so start 4 must detect the rollback again.
-    if (start === 3) continue;
-    restored.markAllRecovered();
-    assert.equal(sendHello(2, node2, 1, restored), '');
-    sendHello(1, restored, 2, node2);
-    assert.equal(node2.incarnationsOf(1, directoryIdOf(1)).at(-1), restored.current);
   }
-  assert.equal(sendHello(2, node2, 1, oldCopy.open(5)), '', 'the start after the repair detects no rollback');
 });
 
-test('a completed repair is remembered, even if the node restarts before it contacts a peer', () => {
+test("an older copy of a peer's directory does not make an intact node detect a rollback", () => {
   const [dir1, dir2] = [new FakeDataDir(), new FakeDataDir()];
-  const node2 = dir2.open(100);
-  const oldCopy = dir1.copy();
-  sendHello(1, dir1.open(1), 2, node2);
-  const restored = oldCopy.open(2);
-  assertGolden('older copy of a data directory', maskNumbers(sendHello(2, node2, 1, restored)));
-  restored.markAllRecovered();
-  assert.equal(sendHello(2, node2, 1, oldCopy.open(3)), '');
-});
-
-test("after a repair, an older copy of a peer's directory does not cause another rollback detection", () => {
-  const [dir1, dir2, dir3] = [new FakeDataDir(), new FakeDataDir(), new FakeDataDir()];
-  const node3 = dir3.open(200);
-  const oldCopy = dir1.copy();
-  let oldCopyOfDir2 = dir2;
-  for (const start of [1, 2, 3]) {
-    const node1 = dir1.open(start);
-    const node2 = dir2.open(100 + start);
+  const copies = [1, 2, 3].map((start) => {
+    const [node1, node2] = [dir1.open(start), dir2.open(100 + start)];
     for (let i = 0; i < 2; i++) {
-      for (const [id, other] of [
-        [2, node2],
-        [3, node3],
-      ] as const) {
-        sendHello(id, other, 1, node1);
-        sendHello(1, node1, id, other);
-      }
+      sendHello(2, node2, 1, node1);
+      sendHello(1, node1, 2, node2);
     }
-    if (start === 2) oldCopyOfDir2 = dir2.copy();
-  }
-  const node1 = oldCopy.open(4);
-  assertGolden('older copy of a data directory', maskNumbers(sendHello(3, node3, 1, node1)));
-  sendHello(2, dir2.open(104), 1, node1);
-  node1.markAllRecovered();
-  assert.equal(sendHello(2, oldCopyOfDir2.open(105), 1, node1), '');
+    return dir2.copy();
+  });
+  const node1 = dir1.open(4);
+  for (const copy of copies) assert.equal(sendHello(2, copy.open(105), 1, node1), '');
 });
 
 test('incarnations recorded for one directory id are not reported to a node with another directory id', () => {
   const [dir1, dir2] = [new FakeDataDir(), new FakeDataDir()];
   const node2 = dir2.open(100);
   sendHello(1, dir1.open(1), 2, node2);
-  assert.deepEqual(node2.incarnationsOf(1, 'f'.repeat(16)), []);
+  assert.equal(node2.incarnationOf(1, 'f'.repeat(16)), null);
   const fresh = new FakeDataDir().open(7);
   sendHello(1, fresh, 2, node2, 'f'.repeat(16));
-  assert.deepEqual(node2.incarnationsOf(1, 'f'.repeat(16)), [fresh.current]);
+  assert.equal(node2.incarnationOf(1, 'f'.repeat(16)), fresh.current);
 });

@@ -22,7 +22,6 @@ import {
   decodePeerRefusal,
   encodePeerHello,
   encodePeerRefusal,
-  KNOWN_INCARNATIONS_MAX,
 } from '../../../ts/proto/peer-hello.js';
 import {
   decodeReadRounds,
@@ -308,19 +307,12 @@ test('a peer hello decodes to the encoded values', () => {
         isUninitialized: fc.boolean(),
         knownDirectoryId: fc.option(directoryId),
         incarnation: directoryId,
-        knownIncarnations: fc.array(directoryId, { maxLength: KNOWN_INCARNATIONS_MAX }),
+        knownIncarnation: fc.option(directoryId),
         confirmedIncarnation: fc.option(directoryId),
-        members: fc.array(id, { maxLength: 128 }),
-        nextId: optional(id),
-        term: fc.maxSafeNat(),
-        isLogDamaged: fc.boolean(),
-        hasHeardIntactQuorum: fc.boolean(),
         knownDurablePosition: fc.option(
           fc.record({ group: id, replica: fc.maxSafeNat(), index: fc.maxSafeNat() }, { noNullPrototype: true }),
           { nil: undefined },
         ),
-        voters: fc.array(fc.nat(), { maxLength: 31 }),
-        outgoing: fc.array(fc.nat(), { maxLength: 31 }),
         frameBytesMax: id,
         labels: fc.dictionary(fc.string(), fc.string(), { maxKeys: 16, noNullPrototype: true }),
       }),

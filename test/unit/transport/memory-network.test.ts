@@ -1,6 +1,6 @@
 // Tests the in-memory network in virtual time. It must behave like the TCP network.
 //
-// A hello is the frame that opens a connection between peers. It carries the sender's Raft term, and `announce()` sends
+// A hello is the frame that opens a connection between peers. It carries the sender's feature level, and `announce()` sends
 // a new one to all connected peers.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -9,26 +9,20 @@ import { ProcessClock, VirtualTime } from '../../../ts/simulation/virtual-clock.
 import { MemoryHub } from '../../../ts/transport/memory-network.js';
 import type { NetworkHandler } from '../../../ts/transport/network.js';
 
-/** A handler that sends its term in each hello, and records the terms in the hellos that it receives. */
-class TermRecorder implements NetworkHandler {
-  term = 0;
-  readonly receivedTerms: number[] = [];
+/** A handler that sends its level in each hello, and records the levels in the hellos that it receives. */
+class LevelRecorder implements NetworkHandler {
+  level = 0;
+  readonly receivedLevels: number[] = [];
   readonly #id: number;
 
   constructor(id: number) {
     this.#id = id;
   }
 
-  /** Builds a hello for node `to`. Only `term` matters to the test; the other fields are valid placeholders. */
+  /** Builds a hello for node `to`. Only `levelMax` matters to the test; the other fields are valid placeholders. */
   hello(to: number): PeerHello {
     const clusterAndAddresses = { bootstrapId: 'f', cluster: 'c', clientAddress: undefined, peerAddress: undefined };
-    const incarnations = {
-      incarnation: '1'.repeat(16),
-      knownIncarnations: [],
-      confirmedIncarnation: null,
-      members: [],
-      nextId: undefined,
-    };
+    const incarnations = { incarnation: '1'.repeat(16), knownIncarnation: null, confirmedIncarnation: null };
     const identity = {
       node: this.#id,
       directoryId: `${this.#id}`.padStart(16, '0'),
@@ -38,17 +32,12 @@ class TermRecorder implements NetworkHandler {
     };
     return {
       version: '1.2.3',
-      levelMax: 1,
+      levelMax: this.level,
       ...clusterAndAddresses,
       ...incarnations,
       ...identity,
       frameBytesMax: 1,
       labels: {},
-      term: this.term,
-      isLogDamaged: false,
-      hasHeardIntactQuorum: false,
-      voters: [1, 2, 3],
-      outgoing: [],
     };
   }
 
@@ -59,8 +48,8 @@ class TermRecorder implements NetworkHandler {
 
   onJoinRequest(): void {}
 
-  onHello({ term }: PeerHello): void {
-    this.receivedTerms.push(term);
+  onHello({ levelMax }: PeerHello): void {
+    this.receivedLevels.push(levelMax);
   }
 
   onConnected(): void {}
@@ -79,22 +68,22 @@ for (const healAll of [false, true]) {
       jitterMs: 0,
       queueBytesMax: 1, // Hellos are exempt from the queue limit.
     });
-    const [one, two] = [new TermRecorder(1), new TermRecorder(2)];
+    const [one, two] = [new LevelRecorder(1), new LevelRecorder(2)];
     const network = hub.endpoint(1);
     await network.start(one);
     await hub.endpoint(2).start(two);
-    assert.deepEqual(two.receivedTerms, [0, 0], 'a second hello must follow the initial exchange');
+    assert.deepEqual(two.receivedLevels, [0, 0], 'a second hello must follow the initial exchange');
     hub.partitionOneWay(1, 2);
-    // Announces terms 1 and 2. The loop leaves the term at 3, which is never announced.
-    for (one.term = 1; one.term < 3; one.term++) network.announce();
+    // Announces levels 1 and 2. The loop leaves the level at 3, which is never announced.
+    for (one.level = 1; one.level < 3; one.level++) network.announce();
     time.runTo(10);
-    assert.deepEqual(two.receivedTerms, [0, 0], 'no hello may arrive during the partition');
+    assert.deepEqual(two.receivedLevels, [0, 0], 'no hello may arrive during the partition');
     if (healAll) hub.heal();
     else hub.healOneWay(1, 2);
     // Healing a second time must not deliver another hello.
     hub.heal();
     time.runTo(20);
-    assert.deepEqual(two.receivedTerms, [0, 0, 3], 'the hello must carry the current term');
-    assert.deepEqual(one.receivedTerms, [0, 0]);
+    assert.deepEqual(two.receivedLevels, [0, 0, 3], 'the hello must carry the current level');
+    assert.deepEqual(one.receivedLevels, [0, 0]);
   });
 }

@@ -1,6 +1,7 @@
 // `eraft inspect`: shows and verifies the contents of a snapshot, a backup, a log or a data directory. It is read-only.
 import { basename, dirname } from 'node:path';
 import { toJsonBytes } from '../../base/bytes.js';
+import { EraftError } from '../../base/errors.js';
 import { formatCount, formatTime } from '../../base/format.js';
 import { decodeGroupConf, ROLE } from '../../proto/group-conf.js';
 import { nodeOf } from '../../proto/replica-ids.js';
@@ -138,8 +139,9 @@ function formatInspected(result: InspectionResult, path: string): string {
     ['directory id', result.directoryId],
     ['has voted or acknowledged entries', result.uninitialized ? 'no' : 'yes'],
     ...(result.backup === undefined ? [] : [['restored or recovered from', result.backup] as const]),
+    ...(result.logLoss === undefined ? [] : [['MUST NOT RUN AGAIN', result.logLoss] as const]),
   ]);
-  const log = result.log === undefined ? '  log: none\n' : formatLog(result.log, '  ');
+  const log = result.log === undefined ? '  log: none that is readable\n' : formatLog(result.log, '  ');
   return `${header}${log}${formatStore(result.store)}`;
 }
 
@@ -149,6 +151,11 @@ async function inspect(path: string, flags: { readonly json?: boolean }, io: Io)
   const inspected = await inspectFiles(realPath);
   await writeResult(io, flags, inspected, formatInspected(inspected, realPath));
   if (inspected.kind === 'backup') await warnOfUnconfirmedUsers(inspected.snapshots, io);
+  if (inspected.kind === 'data' && inspected.log === undefined && inspected.logLoss !== undefined)
+    throw new EraftError('ERAFT_LOG_LOST', {
+      summary: `the log of node ${inspected.nodeId} cannot be read`,
+      reason: inspected.logLoss,
+    });
 }
 
 export function addInspectCommand(program: CliCommand): void {

@@ -80,7 +80,7 @@ export async function runNode(
     logger.error('the node has failed and is stopping', { error: cause.error });
     process.stderr.write(escapeForTerminal(process.stderr, renderError(cause.error)));
     await shutDown({ server, node }, /* drainPeriodMs */ 0, logger);
-    return EXIT.failure;
+    return cause.error.code === 'ERAFT_LOG_LOST' ? EXIT.logLost : EXIT.failure;
   }
   logger.info(`stopping: ${cause.reason}`);
   const mayHaveClients = !wasStoppedDuringStart && !node.service.isStopped;

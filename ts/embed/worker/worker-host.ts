@@ -88,6 +88,8 @@ export class WorkerHost implements NodeHost {
   async open(): Promise<this> {
     try {
       await this.#link.call('open');
+      // Throw, because no listener for the 'failed' event exists yet.
+      if (this.#failure !== undefined) throw this.#failure;
       return this;
     } catch (error) {
       await this.#terminate();

@@ -26,8 +26,6 @@ export function ineligibilityReason(deps: EligibilityDeps, id: number): string |
   if (isDecommissioning(cluster.membership.conf, id))
     return `node ${id} is decommissioning. Run eraft node cancel-removal ${id}`;
   if (!mayVote(cluster.labelsOf(id))) return `node ${id} has the label vote=never. Remove the label`;
-  if (cluster.peers.get(id)?.isRepairing === true)
-    return `node ${id} is repairing its log. Wait for the repair to finish`;
   const localHealth = cluster.progress.diskFull ? 'full' : 'healthy';
   const health = id === cluster.nodeId ? localHealth : cluster.metaReplica.healthOf(id);
   return health === 'healthy' ? undefined : `the disk of node ${id} ${DISK_ADVICE[health]}`;

@@ -149,8 +149,6 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'memoryLim
   readonly roomBytes: number;
   /** 1 while the disk has no room for new data. */
   readonly diskFull: 0 | 1;
-  /** 1 while the node is repairing a corrupt log and does not vote. */
-  readonly logDamaged: 0 | 1;
   /** 1 while the node has a damaged store that it has not yet replaced. */
   readonly storeDamaged: 0 | 1;
   /** The number of damaged stores that the node has discarded, to rebuild them from its peers. */

@@ -51,8 +51,8 @@ interface CatchUp {
  */
 export class Readiness {
   readonly #deps: ReadinessDeps;
-  #catchUps = new WeakMap<ReplicaView, CatchUp>();
-  /** A group whose replica has yet to catch up. Once undefined, it stays so unless the log needs repair. */
+  readonly #catchUps = new WeakMap<ReplicaView, CatchUp>();
+  /** A group whose replica has yet to catch up. Once undefined, it stays so. */
   #laggingGroup: number | undefined = META_GROUP;
 
   constructor(deps: ReadinessDeps) {
@@ -68,7 +68,6 @@ export class Readiness {
     if (this.#isDiskStalled())
       return isOutOfDescriptors() ? 'this node has too many open files' : 'the disk of this node is not responding';
     if (!this.#reachesShardLeader()) return 'this node cannot reach the leader of any shard';
-    if (cluster.isCollectingTerms) return 'this node is waiting for its peers in order to repair its log';
     this.tick();
     if (this.#laggingGroup !== undefined)
       return `this node is catching up with the leader of group ${this.#laggingGroup}`;
@@ -86,12 +85,6 @@ export class Readiness {
 
   tick(): void {
     const { cluster } = this.#deps;
-    // Log repair keeps the replicas from following their leaders, so they must catch up again afterwards.
-    if (cluster.isCollectingTerms) {
-      this.#catchUps = new WeakMap();
-      this.#laggingGroup = META_GROUP;
-      return;
-    }
     if (this.#laggingGroup === undefined) return;
     const reachesShardLeader = this.#reachesShardLeader();
     // The requests for a shard whose replica has no data yet are forwarded, so that replica need not catch up.

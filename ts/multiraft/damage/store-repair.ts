@@ -177,7 +177,7 @@ export class StoreRepair {
   /** A damaged store accepts no snapshot, so the replica's own configuration may be too old to include its leader. */
   #peersOf({ groupId, knownMembers, leader }: Replica): readonly number[] {
     const { shardMap, nodeId } = this.#options;
-    const nodes = [...knownMembers.members, leader].map(nodeOf);
+    const nodes = [...knownMembers, leader].map(nodeOf);
     return [...new Set([...nodes, ...shardMap.nodesOf(groupId)])].filter((node) => node !== nodeId && node !== 0);
   }
 

@@ -35,8 +35,6 @@ export interface LogEnd {
   readonly term: number;
   readonly time: number;
   readonly nextRevision: number;
-  /** Set if `time` and `nextRevision` may be those of later records, which a corruption has destroyed. */
-  readonly isUpperBound?: true;
 }
 
 /**
@@ -93,7 +91,7 @@ export class InboundAppends {
     // exactly only if it ends the log or arrived in this turn. Otherwise only bounds are known. The lookup is by index
     // and term, so `bytes` is a placeholder.
     const prevRecord =
-      prevIndex === logEnd.index && prevTerm === logEnd.term && !logEnd.isUpperBound
+      prevIndex === logEnd.index && prevTerm === logEnd.term
         ? logEnd
         : this.#stagingArea.find({ index: prevIndex, term: prevTerm, bytes: 0 });
     let prevLowerBound: LogEnd = {

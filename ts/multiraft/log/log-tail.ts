@@ -56,7 +56,7 @@ export class LogTail {
     build: BuildInfo,
     confEntries: ConfEntries,
     splits: SplitTracker,
-    { group, compactedIndex, lastIndex, lastTime, nextRevision, damaged }: GroupRecovery,
+    { group, lastIndex, lastTime, nextRevision }: GroupRecovery,
     term: number,
   ) {
     this.#inboundAppends = new InboundAppends(log, this.#stagingArea, build, bufferPool);
@@ -68,8 +68,6 @@ export class LogTail {
     // For an empty log, `nextRevision` is 0. No command may get that revision, because it means "no such key" and "no
     // session".
     this.#end = { index: lastIndex, term, time: lastTime, nextRevision: Math.max(FIRST_REVISION, nextRevision) };
-    // If a repair has emptied the log, only the store can supply the exact values, and it may be damaged too.
-    if (damaged !== undefined && lastIndex === compactedIndex) this.#end = { ...this.#end, isUpperBound: true };
   }
 
   get end(): LogEnd {

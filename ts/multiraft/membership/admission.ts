@@ -6,8 +6,8 @@ import { LIMITS } from '../../base/limits.js';
 import type { Logger } from '../../base/logger.js';
 import { META_GROUP } from '../../proto/frame.js';
 import { decodeGroupConf, type GroupConf } from '../../proto/group-conf.js';
-import type { DurablePosition, PeerHello } from '../../proto/peer-hello.js';
-import type { Message, ReplicaId } from '../../raft/messages.js';
+import type { PeerHello } from '../../proto/peer-hello.js';
+import type { ReplicaId } from '../../raft/messages.js';
 import type { Storage } from '../../storage/index.js';
 import { tryParseHostPort } from '../../transport/address.js';
 import { validateHello } from '../../transport/handshake.js';
@@ -19,8 +19,6 @@ import type { Replica, ReplicaInit } from '../replica.js';
 import { Incarnations } from './incarnations.js';
 import { Membership, type MembershipState } from './membership.js';
 import { MembershipPersistence } from './persistence.js';
-import { RecoveryQuorum } from './recovery-quorum.js';
-import { LogRepair } from './repair.js';
 import { MembershipWarnings } from './warnings.js';
 
 /**
@@ -31,11 +29,6 @@ const BOOTSTRAP_WAIT_MS = 4_000;
 /** The delay before a write that failed on a full disk is retried. */
 const WRITE_RETRY_MS = 1_000;
 
-/** The shard replicas of this node, which must stop if it may have lost an unknown amount of acknowledged data. */
-interface ShardReplicas {
-  stopAllReplicasAsLost(): void;
-}
-
 export interface AdmissionOptions {
   readonly nodeId: ReplicaId;
   /** The id and peer address of each node of the initial cluster. This node's address is '' if it has none. */
@@ -44,11 +37,10 @@ export interface AdmissionOptions {
   readonly joined?: { readonly conf: GroupConf; readonly index: number } | undefined;
   readonly storage: Pick<
     Storage,
-    'log' | 'stateMachine' | 'identity' | 'incarnations' | 'recoveredGroups' | 'markInitialized' | 'setRepaired'
+    'log' | 'stateMachine' | 'identity' | 'incarnations' | 'recoveredGroups' | 'markInitialized'
   >;
   readonly network: Network;
   readonly clock: Clock;
-  readonly random: Random;
   readonly logger: Logger;
   readonly clientAddress: string;
   readonly labels: Labels;
@@ -64,10 +56,8 @@ export interface AdmissionOptions {
  * Decides whether this node may participate in the cluster, and which peers it accepts.
  *
  * It compares the peers' hellos with the directory ids on this disk and with the meta group's membership, and thus
- * detects a disk that was wiped, copied or rolled back.
- *
- * An uninitialized node is *admitted* once the cluster has recorded its directory id. A node that may have lost data
- * goes through log repair (repair.ts) before it votes again.
+ * detects a disk that was wiped or copied. An uninitialized node is *admitted* once the cluster has recorded its
+ * directory id.
  */
 export class Admission {
   readonly membership: Membership;
@@ -77,7 +67,6 @@ export class Admission {
   /** The address at which this node serves clients. */
   clientAddress: string;
   readonly #options: AdmissionOptions;
-  readonly #repair: LogRepair;
   /** The addresses of connected nodes that joined after the latest configuration known here. */
   readonly #recentlyJoined = new Map<ReplicaId, readonly string[]>();
   readonly #startedAt: number;
@@ -88,7 +77,7 @@ export class Admission {
   #duplicateNodeWarning: string | undefined;
   /** True once a peer has shown that this node was a member of its cluster before the disk was wiped. */
   #hasFoundFormerCluster = false;
-  /** The earliest time for the next `#tryWrite`, if the last write failed on a full disk. */
+  /** The earliest time for the next `#tryMarkInitialized`, if the last one failed on a full disk. */
   #retryWriteAt: number | undefined;
 
   constructor(options: AdmissionOptions) {
@@ -98,7 +87,7 @@ export class Admission {
     this.#peerTable = options.peerTable;
     const { nodeId, initialCluster, joined, storage, build } = options;
     const recovered = storage.recoveredGroups().find(({ group }) => group === META_GROUP) ?? emptyRecovery(META_GROUP);
-    this.#incarnations = new Incarnations(storage.incarnations, randomId(options.random));
+    this.#incarnations = new Incarnations(storage.incarnations);
     const { directoryId, uninitialized: isUninitialized, candidateClusterId: clusterIdCandidate } = storage.identity;
     const joinResult = recovered.conf === undefined ? joined : undefined;
     this.membership = new Membership({
@@ -116,13 +105,6 @@ export class Admission {
     this.membership.clusterId = storage.stateMachine.clusterId(META_GROUP);
     this.#persistence = new MembershipPersistence(storage.log, this.membership);
     this.#warnings = new MembershipWarnings(this.membership, options.peerTable, options.logger);
-    if (recovered.damaged !== undefined)
-      options.logger.error("this node's log is corrupt; it does not vote until the log is repaired", {
-        event: 'log-damaged',
-        node: nodeId,
-        location: recovered.damaged.description,
-      });
-    this.#repair = new LogRepair(recovered.damaged, new RecoveryQuorum(nodeId, this.membership.knownMembers));
     this.metaReplica = options.createReplica({
       groupId: META_GROUP,
       recovery: recovered,
@@ -133,29 +115,12 @@ export class Admission {
     });
   }
 
-  /** True while this node receives the meta group's log again, after it was corrupted or rolled back. */
-  get isRepairing(): boolean {
-    return this.#repair.phase !== 'intact';
-  }
-
-  get isCollectingTerms(): boolean {
-    return this.#repair.isCollectingTerms;
-  }
-
-  /** True while the cluster id, a saved configuration or log repair waits for the log or the disk. */
+  /** True while the cluster id or a saved configuration waits for the log or the disk. */
   get needsControlTurns(): boolean {
-    return this.membership.clusterId === undefined || this.#persistence.isSaving || this.#repair.phase !== 'intact';
+    return this.membership.clusterId === undefined || this.#persistence.isSaving;
   }
 
-  /** True in the last phase of log repair. */
-  get isPersistingRepair(): boolean {
-    return this.#repair.phase === 'persisting';
-  }
-
-  /**
-   * True if this node takes part in Raft. That includes catching up during log repair, when it acknowledges entries but
-   * may not vote (see `mayCampaign`).
-   */
+  /** True if this node votes, campaigns and acknowledges entries. */
   get isParticipating(): boolean {
     return this.isAdmitted && this.#duplicateNodeWarning === undefined;
   }
@@ -166,12 +131,8 @@ export class Admission {
    */
   get isAdmitted(): boolean {
     const { state: membershipState } = this.membership;
-    // A removed leader keeps running until it has transferred leadership. A node under log repair must first learn its
-    // peers' terms.
-    return (
-      (membershipState === 'member' || (membershipState === 'removed' && this.metaReplica.role === 'leader')) &&
-      !this.#repair.isCollectingTerms
-    );
+    // A removed leader keeps running until it has transferred leadership.
+    return membershipState === 'member' || (membershipState === 'removed' && this.metaReplica.role === 'leader');
   }
 
   /**
@@ -192,15 +153,7 @@ export class Admission {
 
   /** The most important membership warning for the operator, or undefined. */
   get warning(): string | undefined {
-    return this.#warnings.mostImportant(this.#repair.problem, this.#duplicateNodeWarning, this.#isRejectedByPeers);
-  }
-
-  /**
-   * True if this node may vote and campaign in the meta group. Its log must be intact or fully repaired. The end of the
-   * repair need not be durable yet.
-   */
-  get mayCampaign(): boolean {
-    return this.isParticipating && (this.#repair.phase === 'intact' || this.#repair.phase === 'persisting');
+    return this.#warnings.mostImportant(this.#duplicateNodeWarning, this.#isRejectedByPeers);
   }
 
   // SAFETY: the cluster id.
@@ -227,7 +180,6 @@ export class Admission {
    */
   #onConfCommitted(correctedPeers: readonly ReplicaId[]): void {
     this.#persistence.saveMembers();
-    this.#repair.onConfAdopted(this.membership.confIndex);
     for (const id of correctedPeers) this.#options.network.disconnect(id);
     this.syncPeers();
     const { state: membershipState } = this.membership;
@@ -269,7 +221,6 @@ export class Admission {
   /** Called when `bytes`, the result of `confForSnapshot`, is durable as the configuration at `index`. */
   #onSnapshotConfSaved(index: number, bytes: Uint8Array): void {
     this.membership.adoptSnapshotConf(decodeGroupConf(bytes), index);
-    this.#repair.onConfAdopted(index);
     this.syncPeers();
     if (this.membership.onSaved(bytes)) this.#options.network.announce();
   }
@@ -332,7 +283,7 @@ export class Admission {
     const isStillWaiting =
       this.#mayHaveFormerCluster && this.#options.clock.now() - this.#startedAt < BOOTSTRAP_WAIT_MS;
     if (isStillWaiting || this.#hasFoundFormerCluster) return;
-    if (!this.membership.mayBeAdmitted || !this.#tryWrite(() => this.#options.storage.markInitialized())) return;
+    if (!this.membership.mayBeAdmitted || !this.#tryMarkInitialized()) return;
     this.membership.admit();
     if (this.membership.ids.length > 1)
       this.#options.logger.info('this node was admitted to the cluster', { node: this.#options.nodeId });
@@ -346,36 +297,16 @@ export class Admission {
   }
 
   /**
-   * Advances log repair by one phase, if possible. Returns whether it did.
-   * @param isPersisted - True if all state of the Raft core is durable.
-   */
-  advanceRepair(isPersisted: boolean): boolean {
-    const repair = this.#repair;
-    const { storage, logger, nodeId, network } = this.#options;
-    if (repair.phase === 'persisting' && isPersisted) {
-      // The write that clears the suspicion of a rollback also stores the recovered incarnations, so they come first.
-      this.#incarnations.markAllRecovered();
-      if (!this.#tryWrite(() => storage.setRepaired(META_GROUP))) return false;
-    }
-    if (!repair.advance(this.metaReplica, isPersisted)) return false;
-    if (repair.phase === 'intact') {
-      logger.info('the log is repaired; this node votes again', { event: 'log-repaired', node: nodeId });
-      network.announce();
-    } else logger.info('log repair is in progress', { node: nodeId, phase: repair.phase });
-    return true;
-  }
-
-  /**
-   * Runs the synchronous durable write that completes an admission or a log repair. Returns false if the disk is full,
-   * or was full less than `WRITE_RETRY_MS` ago. The caller must then try again later.
+   * Runs the synchronous durable write that completes an admission. Returns false if the disk is full, or was full less
+   * than `WRITE_RETRY_MS` ago. The caller must then try again later.
    *
    * @throws EraftError if the write fails for another reason, or if the disk of a single-node cluster is full.
    */
-  #tryWrite(durableWrite: () => void): boolean {
-    const { clock } = this.#options;
+  #tryMarkInitialized(): boolean {
+    const { clock, storage } = this.#options;
     if (this.#retryWriteAt !== undefined && clock.now() < this.#retryWriteAt) return false;
     try {
-      durableWrite();
+      storage.markInitialized();
       this.#retryWriteAt = undefined;
       return true;
     } catch (error) {
@@ -386,20 +317,14 @@ export class Admission {
   }
 
   forgetNodes(isRemoved: (id: number) => boolean): void {
-    for (const component of [this.membership, this.#incarnations, this.#repair]) component.forgetNodes(isRemoved);
-  }
-
-  onMetaMessage(message: Message): void {
-    this.#repair.onMessage(message);
+    for (const component of [this.membership, this.#incarnations]) component.forgetNodes(isRemoved);
   }
 
   /** Returns this node's hello for peer `to`. Also records which incarnation the hello confirms to that peer. */
   hello(to: ReplicaId): PeerHello {
     const { nodeId, storage, labels, initialCluster } = this.#options;
-    const { voters, outgoing } = this.metaReplica.latestConf;
     return {
       ...toBuildInfo(this.#options.build),
-      ...this.metaReplica.knownMembers,
       bootstrapId: storage.identity.bootstrapId,
       cluster: this.membership.clusterId,
       node: nodeId,
@@ -410,12 +335,9 @@ export class Admission {
       peerAddress: initialCluster.get(nodeId) || undefined,
       isUninitialized: this.membership.state !== 'member',
       knownDirectoryId: this.membership.durableDirectoryIdOf(to),
-      knownIncarnations: this.#incarnations.incarnationsOf(to, this.membership.durableDirectoryIdOf(to)),
+      knownIncarnation: this.#incarnations.incarnationOf(to, this.membership.durableDirectoryIdOf(to)),
       confirmedIncarnation: this.#incarnations.confirmFor(to),
       frameBytesMax: LIMITS.peerFrameBytesMax,
-      ...this.#repair.helloFields(this.metaReplica.term),
-      voters,
-      outgoing,
       incarnation: this.#incarnations.current,
     };
   }
@@ -443,51 +365,22 @@ export class Admission {
     );
   }
 
-  /** Processes the hello of an accepted peer. */
-  onHello(hello: PeerHello, shards: ShardReplicas): void {
+  /** Returns how the hello of an accepted peer shows that this directory is an older copy, if it does. */
+  findRollback(hello: PeerHello): string | undefined {
+    return this.#incarnations.findRollback(hello);
+  }
+
+  /** Processes the hello of an accepted peer that shows no rollback. */
+  onHello(hello: PeerHello): void {
     const peerAddress = hello.peerAddress && tryParseHostPort(hello.peerAddress) ? hello.peerAddress : undefined;
     const peerHello = { ...hello, peerAddress };
     if (this.membership.directoryIdOf(peerHello.node) === undefined)
       this.#recentlyJoined.set(peerHello.node, peerAddress === undefined ? [] : [peerAddress]);
     this.#peerTable.onHello(peerHello);
     if (this.membership.onHello(peerHello)) this.#persistence.saveMembers();
-    const isTermNewlyKnown = this.#repair.onHello(peerHello);
-    const rollbackReason = this.#incarnations.onHello(peerHello);
-    if (rollbackReason !== undefined) this.#suspectDataLoss(rollbackReason, shards);
-    if (isTermNewlyKnown || (rollbackReason === undefined && this.#incarnations.needsNewHello(peerHello.node)))
-      this.#options.network.announce();
+    this.#incarnations.onHello(peerHello);
+    if (this.#incarnations.needsNewHello(peerHello.node)) this.#options.network.announce();
     this.tryAdmit();
-  }
-
-  /** Called when this node lacks an entry that it had reported to `peer` as durable (durable-position.ts). */
-  onPositionLost(peer: ReplicaId, { group, index }: DurablePosition, shards: ShardReplicas): void {
-    // A node under repair is known to lack entries, so a rollback cannot be told from that damage.
-    if (this.isRepairing) return;
-    this.#suspectDataLoss(
-      `it had told node ${peer} that entry ${index} of group ${group} was on its disk, so the data directory is an older copy, or the disk has lost synced writes`,
-      shards,
-    );
-  }
-
-  /**
-   * Starts log repair and notifies the peers at once, so that leaders stop counting this node's earlier
-   * acknowledgements.
-   */
-  #suspectDataLoss(reason: string, shards: ShardReplicas): void {
-    if (!this.#repair.suspectDataLoss(reason)) return;
-    const { storage, logger, network, nodeId } = this.#options;
-    storage.incarnations.setRollbackSuspected(reason);
-    shards.stopAllReplicasAsLost();
-    logger.error(
-      'this node may have lost acknowledged writes; it does not vote until it has recovered them from its peers',
-      {
-        event: 'data-loss-suspected',
-        node: nodeId,
-        reason,
-      },
-    );
-    network.announce();
-    this.#options.onMembershipStateChange(this);
   }
 
   /** Called when a connection to a peer fails or is refused, and with null when that error is cleared. */
@@ -541,7 +434,7 @@ export class Admission {
   }
 }
 
-/** Returns a directory id or an incarnation id: 16 random hexadecimal digits. Never zero, which stands for no id. */
+/** Returns a directory id: 16 random hexadecimal digits. Never zero, which stands for no id. */
 export function randomId(random: Random): string {
   const half = (): string => (1 + Math.floor(random() * 0xffff_ffff)).toString(16).padStart(8, '0');
   return half() + half();

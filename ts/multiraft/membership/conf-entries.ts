@@ -15,7 +15,6 @@ import type { GroupRecovery } from '../../storage/index.js';
 import type { MembershipChanges } from './change-queue.js';
 import type { MemberView } from './changes.js';
 import type { GroupMembers } from './group-members.js';
-import type { KnownMembers } from './recovery-quorum.js';
 import type { RemovalGuard } from './removal-guard.js';
 
 /** What this node knows about the nodes on which members of a group run. */
@@ -93,11 +92,9 @@ export class ConfEntries {
     return this.#pending.length > 0;
   }
 
-  /** The members of the adopted configuration and of all later ones in the log, with the next unused member id. */
-  get knownMembers(): KnownMembers {
-    const { members, nextId } = this.#options.membership.knownMembers;
-    const later = this.#pending.flatMap(({ conf }) => [...conf.members.keys()]);
-    return { members: [...new Set([...members, ...later])], nextId };
+  /** The members of the adopted configuration and of all later ones in the log. */
+  get knownMembers(): readonly ReplicaId[] {
+    return [...new Set(this.recentConfs.flatMap(({ members }) => [...members.keys()]))];
   }
 
   /**
@@ -227,7 +224,6 @@ export class ConfEntries {
   /** Called when the leader has appended the result of `nextProposal` at `index`. */
   onProposed(index: number): void {
     this.#barrierIndex = index;
-    this.#options.membership.meta?.onConfProposed();
     this.#options.removalGuard.restart();
   }
 }

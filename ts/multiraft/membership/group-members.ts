@@ -1,7 +1,6 @@
 import type { Build } from '../../base/feature-level.js';
 import type { GroupConf } from '../../proto/group-conf.js';
 import type { ReplicaId } from '../../raft/messages.js';
-import type { KnownMembers } from './recovery-quorum.js';
 
 /**
  * A replica's view of its group's members. `Membership` implements it for the meta group. `ShardMembers` implements it
@@ -18,8 +17,6 @@ export interface GroupMembers {
   readonly conf: GroupConf;
   /** The log index of `conf`. */
   readonly confIndex: number;
-  /** The member ids of `conf`, and the next unused id. */
-  readonly knownMembers: KnownMembers;
   /**
    * Makes the committed configuration at `index` the current one. Returns the members whose data directory id in `conf`
    * differs from the one that this node had recorded, so that the caller can disconnect them.
@@ -40,6 +37,4 @@ export interface MetaGroupDetails {
    * @param levelMaxOf - Returns the highest feature level that a member supports, or undefined if it is disconnected.
    */
   pendingUpdate(levelMaxOf: (id: ReplicaId) => number | undefined): GroupConf | null;
-  /** Called when this leader has proposed a configuration. */
-  onConfProposed(): void;
 }

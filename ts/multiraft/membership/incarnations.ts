@@ -1,49 +1,35 @@
 // Detects that a node's data directory was replaced by an older copy.
 import { deleteKeys } from '../../base/objects.js';
-import { type DirectoryId, KNOWN_INCARNATIONS_MAX, type PeerHello } from '../../proto/peer-hello.js';
+import type { DirectoryId, PeerHello } from '../../proto/peer-hello.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { IncarnationStore } from '../../storage/index.js';
 
-/** The value of `IncarnationStore.current` if the storage does not record incarnations. */
-const NO_INCARNATION = '0'.repeat(16);
-/** The maximum size of `SavedState.recovered`. The oldest entries are dropped first. */
-const RECOVERED_MAX = 1024;
-
-interface PeerIncarnations {
+/** The last incarnation of a peer that this node has recorded. */
+interface PeerIncarnation {
   readonly directoryId: DirectoryId;
-  /** Oldest first. */
-  readonly incarnations: readonly string[];
+  readonly incarnation: string;
 }
 
 /** The state that is stored as JSON in the data directory, where the storage calls it the *membership record*. */
 interface SavedState {
-  readonly peers: readonly (readonly [ReplicaId, PeerIncarnations])[];
-  /** See `Incarnations.#recovered`. */
-  readonly recovered: readonly string[];
+  readonly peers: readonly (readonly [ReplicaId, PeerIncarnation])[];
 }
-
-const EMPTY_STATE: SavedState = { peers: [], recovered: [] };
 
 // SAFETY: a data directory is replaced by an older copy of itself (rollback detection).
 //
 // Claim:   a node does not continue from a copy that has lost votes or acknowledgements, if it reaches a peer that saw
 //          a later incarnation.
 // Why:     each start of a data directory picks a random incarnation id, and stores it durably before sending anything.
-//          Every node records the incarnations of each peer, and reports them in its hellos to that peer, which checks
-//          the latest one. A directory that was merely restarted knows all of its incarnations. A copy does not know
-//          the incarnations that started after it was made, which may have voted or acknowledged. A node that is
-//          sent an unknown incarnation therefore starts log repair: it does not vote until it has received the log
-//          again (ts/multiraft/membership/repair.ts).
+//          Every node records the last incarnation of each peer, and reports it in its hellos to that peer. A directory
+//          that was merely restarted knows all of its incarnations. A copy does not know the incarnations that started
+//          after it was made, which may have voted or acknowledged. A node that is sent an unknown incarnation
+//          therefore stops for good (rollback.ts).
 //
 // Restarting the copy does not hide it, because a peer records a node's new incarnation only after the node has
-// *confirmed*, in a hello, that it knows the last recorded one. The copy can confirm that only after its repair.
+// *confirmed*, in a hello, that it knows the last recorded one. The copy never confirms that.
 //
-// After the repair, the node accepts all incarnations that were reported to it as its own, not only the latest.
-// Otherwise a peer that was rolled back itself could report an earlier one as the latest. Both nodes would then be
-// under repair, and wait for each other.
-//
-// Assumes: the hello is the first message on a connection, and incarnations are not reported to a node with a different
-//          directory id.
+// Assumes: the hello is the first message on a connection, and a hello that expects a different directory id is refused
+//          (ts/transport/handshake.ts).
 // Tested:  test/unit/multiraft/incarnations.test.ts, test/integration/embed/data-dir.test.ts, and the simulator's
 //          rollback faults
 //
@@ -52,49 +38,33 @@ const EMPTY_STATE: SavedState = { peers: [], recovered: [] };
 // - The copy was taken from a running node, such as by a volume snapshot, and the node has not restarted since.
 //   durable-position.ts detects most such copies.
 // - The peer crashed within milliseconds of the first hello, before it had stored the incarnation.
-// - The node crashed before its disk accepted the suspicion, and restarted while those peers were down.
+// - The node was killed before it had recorded the rollback, and restarted while those peers were down.
 export class Incarnations {
   /** The incarnation id of this process: 16 hexadecimal digits. */
   readonly current: string;
-  readonly #store: Pick<IncarnationStore, 'has' | 'setMembershipRecord'>;
-  readonly #peers: Map<ReplicaId, PeerIncarnations>;
-  /** For each peer, the incarnations of this node that the peer has recorded, oldest first. */
-  readonly #reportedByPeer = new Map<ReplicaId, readonly string[]>();
+  readonly #store: Omit<IncarnationStore, 'recordRollback'>;
+  readonly #peers: Map<ReplicaId, PeerIncarnation>;
+  /** For each peer, the incarnation of this node that the peer has recorded. */
+  readonly #reportedByPeer = new Map<ReplicaId, string>();
   /** For each peer, the incarnation that this node confirmed in its last hello. */
   readonly #confirmedToPeer = new Map<ReplicaId, string | null>();
-  /**
-   * The incarnations of this node that were missing from this directory after a rollback. They count as its own again,
-   * because log repair is complete.
-   */
-  readonly #recovered: Set<string>;
 
-  /** @param fallbackId - The incarnation id to use if the storage does not record incarnations. */
-  constructor(store: Omit<IncarnationStore, 'setRollbackSuspected'>, fallbackId: string) {
+  constructor(store: Omit<IncarnationStore, 'recordRollback'>) {
     this.#store = store;
-    this.current = store.current === NO_INCARNATION ? fallbackId : store.current;
-    const savedBytes = store.membershipRecord();
-    const saved =
-      savedBytes.length === 0 ? EMPTY_STATE : (JSON.parse(new TextDecoder().decode(savedBytes)) as SavedState);
-    this.#peers = new Map(saved.peers);
-    this.#recovered = new Set(saved.recovered);
+    this.current = store.current;
+    const saved = store.membershipRecord();
+    this.#peers = new Map(saved.length === 0 ? [] : (JSON.parse(new TextDecoder().decode(saved)) as SavedState).peers);
   }
 
-  /**
-   * Returns the recorded incarnations of node `id`, for a hello to it. Empty unless they belong to directory
-   * `directoryId`.
-   */
-  incarnationsOf(id: ReplicaId, directoryId: DirectoryId | null): readonly string[] {
+  /** Returns the recorded incarnation of node `id`, or null unless it belongs to directory `directoryId`. */
+  incarnationOf(id: ReplicaId, directoryId: DirectoryId | null): string | null {
     const peer = this.#peers.get(id);
-    return peer !== undefined && peer.directoryId === directoryId ? peer.incarnations : [];
+    return (peer?.directoryId === directoryId && peer.incarnation) || null;
   }
 
-  /**
-   * Returns the incarnation to confirm in a hello to peer `id`: the latest one of this node that the peer has reported.
-   * Null if the peer has reported none, or if this directory does not know it.
-   */
+  /** Returns the incarnation to confirm in a hello to peer `id`: the one that the peer has reported, if any. */
   confirmFor(id: ReplicaId): string | null {
-    const reported = this.#reportedByPeer.get(id)?.at(-1);
-    const incarnation = reported !== undefined && this.#isOwn(reported) ? reported : null;
+    const incarnation = this.#reportedByPeer.get(id) ?? null;
     this.#confirmedToPeer.set(id, incarnation);
     return incarnation;
   }
@@ -105,63 +75,28 @@ export class Incarnations {
    * Without a confirmation, the peer would never record this node's current incarnation.
    */
   needsNewHello(id: ReplicaId): boolean {
-    const reported = this.#reportedByPeer.get(id)?.at(-1);
-    return (
-      reported !== undefined &&
-      reported !== this.current &&
-      reported !== this.#confirmedToPeer.get(id) &&
-      this.#isOwn(reported)
-    );
+    const reported = this.#reportedByPeer.get(id);
+    return reported !== undefined && reported !== this.current && reported !== this.#confirmedToPeer.get(id);
   }
 
-  /** Processes a peer's hello. Returns a message if it shows that this directory was rolled back. */
-  onHello({
-    node,
-    directoryId,
-    incarnation: peerIncarnation,
-    knownIncarnations,
-    confirmedIncarnation,
-  }: PeerHello): string | undefined {
+  /** Returns a message if the peer's hello shows that this directory was rolled back. */
+  findRollback({ node, knownIncarnation }: PeerHello): string | undefined {
+    if (knownIncarnation === null || this.#store.has(knownIncarnation)) return undefined;
+    return `node ${node} saw an incarnation of this node (${knownIncarnation}) that the data directory does not know, so the directory is an older copy, or a copy of it has run`;
+  }
+
+  /** Processes a hello in which `findRollback` has found nothing. */
+  onHello({ node, directoryId, incarnation, knownIncarnation, confirmedIncarnation }: PeerHello): void {
+    if (knownIncarnation !== null) this.#reportedByPeer.set(node, knownIncarnation);
     // Record the peer's incarnation if it is the first one seen, or if the peer has confirmed the previous one.
-    const peer = this.#peers.get(node);
-    const previous = peer?.directoryId === directoryId ? peer.incarnations : [];
-    const lastRecorded = previous.at(-1);
-    if (lastRecorded === undefined || (lastRecorded === confirmedIncarnation && lastRecorded !== peerIncarnation)) {
-      this.#peers.set(node, {
-        directoryId,
-        incarnations: [...previous, peerIncarnation].slice(-KNOWN_INCARNATIONS_MAX),
-      });
-      this.#save();
-    }
-    const latestReported = knownIncarnations.at(-1);
-    if (latestReported === undefined) return undefined;
-    this.#reportedByPeer.set(node, knownIncarnations);
-    if (this.#isOwn(latestReported)) return undefined;
-    return `node ${node} saw an incarnation of this node (${latestReported}) that the data directory does not know, so the directory is an older copy`;
-  }
-
-  /**
-   * Accepts all incarnations reported so far as this directory's own, once log repair is complete. Call it before the
-   * log is durably marked as repaired. Otherwise a peer could report the same incarnation after a restart, and trigger
-   * another repair.
-   */
-  markAllRecovered(): void {
-    const unknown = [...this.#reportedByPeer.values()].flat().filter((reported) => !this.#isOwn(reported));
-    if (unknown.length === 0) return;
-    for (const reported of unknown) this.#recovered.add(reported);
-    this.#save();
+    const recorded = this.incarnationOf(node, directoryId);
+    if (recorded === incarnation || (recorded !== null && recorded !== confirmedIncarnation)) return;
+    this.#peers.set(node, { directoryId, incarnation });
+    const state: SavedState = { peers: [...this.#peers] };
+    this.#store.setMembershipRecord(new TextEncoder().encode(JSON.stringify(state)));
   }
 
   forgetNodes(isRemoved: (id: number) => boolean): void {
     deleteKeys(isRemoved, this.#peers, this.#reportedByPeer, this.#confirmedToPeer);
-  }
-
-  #save(): void {
-    const state: SavedState = { peers: [...this.#peers], recovered: [...this.#recovered].slice(-RECOVERED_MAX) };
-    this.#store.setMembershipRecord(new TextEncoder().encode(JSON.stringify(state)));
-  }
-
-  #isOwn(incarnation: string): boolean {
-    return incarnation === this.current || this.#recovered.has(incarnation) || this.#store.has(incarnation);
   }
 }

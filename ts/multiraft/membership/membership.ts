@@ -19,7 +19,6 @@ import type { DirectoryId, PeerHello } from '../../proto/peer-hello.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import { nextFeatureLevel } from './feature-level.js';
 import type { GroupMembers, MetaGroupDetails } from './group-members.js';
-import type { KnownMembers } from './recovery-quorum.js';
 
 /** A node's relationship to its cluster. */
 export type MembershipState =
@@ -103,12 +102,6 @@ export class Membership implements GroupMembers, MetaGroupDetails {
   readonly #publishedDirectoryIds = new Set<ReplicaId>();
   /** The peers that have confirmed that they durably record this node's directory id. */
   readonly #confirmations = new Set<ReplicaId>();
-  /**
-   * Peers that are repairing a damaged log. They may have lost configuration entries, so the leader proposes the
-   * current configuration again, once per start of such a peer. The value is its incarnation.
-   */
-  readonly #repairingPeers = new Map<ReplicaId, string>();
-  #mustRepublishConf = false;
   #state: MembershipState;
 
   constructor(init: MembershipInit) {
@@ -159,10 +152,6 @@ export class Membership implements GroupMembers, MetaGroupDetails {
     return this.#conf.nextId === undefined;
   }
 
-  get knownMembers(): KnownMembers {
-    return { members: this.ids, nextId: this.#conf.nextId };
-  }
-
   /** The number of peers that must have recorded this node's directory id before it may participate. */
   get requiredConfirmations(): number {
     const n = this.#conf.members.size;
@@ -209,11 +198,6 @@ export class Membership implements GroupMembers, MetaGroupDetails {
     if (member === undefined) return false;
     if (hello.knownDirectoryId === this.directoryId) this.#confirmations.add(node);
     if (!hello.isUninitialized) this.#initializedPeers.set(node, hello);
-    if (!hello.isLogDamaged) this.#repairingPeers.delete(node);
-    else if (this.#repairingPeers.get(node) !== hello.incarnation) {
-      this.#repairingPeers.set(node, hello.incarnation);
-      this.#mustRepublishConf = true;
-    }
     if (member.directoryId !== null) return false;
     this.#setMember(node, { ...member, directoryId });
     return true;
@@ -268,16 +252,11 @@ export class Membership implements GroupMembers, MetaGroupDetails {
   /** Makes the new leader publish all directory ids again, because earlier leaders may not have reached every node. */
   onBecomeLeader(): void {
     this.#publishedDirectoryIds.clear();
-    this.#mustRepublishConf = this.#repairingPeers.size > 0;
   }
 
   forgetNodes(isRemoved: (id: number) => boolean): void {
     deleteKeys(isRemoved, this.#durableDirectoryIds, this.#initializedPeers, this.#publishedDirectoryIds);
-    deleteKeys(isRemoved, this.#confirmations, this.#repairingPeers);
-  }
-
-  onConfProposed(): void {
-    this.#mustRepublishConf = false;
+    deleteKeys(isRemoved, this.#confirmations);
   }
 
   /**
@@ -296,7 +275,7 @@ export class Membership implements GroupMembers, MetaGroupDetails {
       level.number,
       this.#conf.level.number,
     );
-    let hasUpdate = level !== this.#conf.level || this.#mustRepublishConf;
+    let hasUpdate = level !== this.#conf.level;
     for (const [id, { address }] of this.#conf.members) {
       hasUpdate ||=
         this.#addressToPublish(id) !== address ||

@@ -31,29 +31,13 @@ export class MembershipWarnings {
    * @param duplicateNodeWarning - Set if another process runs with a copy of this data directory.
    * @param isRejectedByPeers - True if most peers refuse this node's connections because it is not a member.
    */
-  mostImportant(
-    repairProblem: string | undefined,
-    duplicateNodeWarning: string | undefined,
-    isRejectedByPeers: boolean,
-  ): string | undefined {
+  mostImportant(duplicateNodeWarning: string | undefined, isRejectedByPeers: boolean): string | undefined {
     const localWarning = this.#exclusionWarning || this.#listenWarning || duplicateNodeWarning;
     return (
       localWarning ||
-      this.#repairWarning(repairProblem) ||
       (isRejectedByPeers ? this.rejectedByPeersWarning : undefined) ||
       wipedQuorumWarning(this.#membership, this.#peerTable)
     );
-  }
-
-  /**
-   * Returns the warning that this node's log is damaged, or undefined if it is intact. Adds advice if this node
-   * is the only voter, so that only learners have another copy.
-   */
-  #repairWarning(problem: string | undefined): string | undefined {
-    const { voters, learners } = confStateOf(this.#membership.conf);
-    if (problem === undefined || learners.length === 0 || !voters.every((id) => id === this.#nodeId)) return problem;
-    const advice = `recover from the copy in the data directory of node ${learners.join(', ')} (eraft recover)`;
-    return `${problem}. There is no other voter, so no leader can repair it: ${advice}`;
   }
 
   /** The warning for a node that was removed while it was disconnected, and learns so only from its peers' refusals. */

@@ -14,7 +14,7 @@ import type { PeerError, Refusal } from '../../transport/peer-error.js';
 import type { Components } from '../components.js';
 import type { MultiRaftService } from '../dependencies.js';
 import type { EventLoop } from '../event-loop.js';
-import { hasLostPosition } from '../membership/durable-position.js';
+import { findLostPosition } from '../membership/durable-position.js';
 import type { Replica } from '../replica.js';
 import type { QuiesceMessage } from '../shards/quiescence.js';
 import { replicaOnNode } from '../shards/shard-members.js';
@@ -24,6 +24,7 @@ export interface LocalNode {
   readonly isStopped: boolean;
   /** Stops the node after a fatal error. */
   fail(error: unknown): void;
+  stopAfterRollback(reason: string): void;
 }
 
 interface PeerEventsOptions extends Components {
@@ -52,19 +53,15 @@ export class PeerEvents implements NetworkHandler {
   }
 
   validateHello(hello: PeerHello, dialled: number | null): Refusal | null {
-    const reason = this.#options.metaReplica.checkTerm(hello.term);
-    if (reason === null) return this.#options.admission.validateHello(hello, dialled);
-    return { code: 'ERAFT_BAD_REQUEST', reason, publicReason: reason };
+    return this.#options.admission.validateHello(hello, dialled);
   }
 
   onHello(hello: PeerHello): void {
-    const { admission, lifecycle, scheduler, partitionDetector } = this.#options;
+    const { admission, scheduler, partitionDetector, find } = this.#options;
     try {
-      admission.onHello(hello, lifecycle);
-      const position = hello.knownDurablePosition;
-      if (position !== undefined && hasLostPosition(scheduler.find(position.group), position))
-        admission.onPositionLost(hello.node, position, lifecycle);
-      if (hello.isLogDamaged) for (const replica of scheduler.all) replica.onPeerLostLog(hello.node);
+      const rollback = admission.findRollback(hello) ?? findLostPosition(hello, find);
+      if (rollback === undefined) admission.onHello(hello);
+      else this.localNode.stopAfterRollback(rollback);
     } catch (error) {
       this.localNode.fail(error);
     }
@@ -171,7 +168,7 @@ export class PeerEvents implements NetworkHandler {
 
   /** Returns whether the message has reached a Raft core. */
   #onRaftMessage(from: number, incoming: IncomingMessage, tail: Uint8Array): boolean {
-    const { scheduler, lifecycle, admission, quiescence, metaReplica } = this.#options;
+    const { scheduler, lifecycle, admission, quiescence } = this.#options;
     const { group, message } = incoming;
     const replica = this.#recipientOf(from, group, message);
     // The replica was removed, or is not created yet.
@@ -186,8 +183,6 @@ export class PeerEvents implements NetworkHandler {
     try {
       const validated = replica.receive(incoming, tail);
       if (validated === null) return false;
-      // A node that is repairing its log tracks the leader's commit index, to learn when it has caught up.
-      if (replica === metaReplica) admission.onMetaMessage(validated);
       quiescence.onMessage(replica, validated);
       replica.step(validated);
       return true;
@@ -226,8 +221,8 @@ export class PeerEvents implements NetworkHandler {
   }
 
   /**
-   * The messages that are handled here also apply while this node does not participate in Raft, for example during log
-   * repair. The node still routes client requests then, and so needs the shard descriptors.
+   * The messages that are handled here also apply while this node does not participate in Raft, for example before it is
+   * admitted. The node still routes client requests then, and so needs the shard descriptors.
    */
   #onControlMessages(from: number, head: Uint8Array): void {
     const { admission, descriptorBroadcast, wallClocks, partitionDetector, links, clock } = this.#options;
@@ -260,7 +255,7 @@ export class PeerEvents implements NetworkHandler {
     else if (type === 'load') service.onLoadReport(from, message);
     else {
       lifecycle.onControlMessage(from, message);
-      // `replicaLost` is also a placement command, which makes the shard's leader remove the lost replica.
+      // `replicaLost` is also a placement command, which makes the shard's leader remove that member.
       if (type === 'replicaLost') this.#onPlacementCommand(from, message);
     }
   }

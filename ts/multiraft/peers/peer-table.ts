@@ -18,7 +18,6 @@ const UNKNOWN_PEER: PeerInfo = {
   labels: {},
   levelMax: 0,
   starts: [],
-  isRepairing: false,
   error: null,
 };
 
@@ -32,8 +31,6 @@ export interface PeerInfo {
   starts: readonly { readonly incarnation: string; readonly at: number }[];
   /** The highest feature level that the peer supports, or zero if it has not sent a hello. */
   levelMax: number;
-  /** True while the peer is repairing a damaged log, and does not vote. */
-  isRepairing: boolean;
   /** The reason why the peer is disconnected, or a problem that exists despite a connection. Null if there is none. */
   error: PeerError | null;
 }
@@ -74,10 +71,10 @@ export class PeerTable {
     return { ms: this.#clock.now() - (since ?? this.#startedAt), wasConnected: since !== undefined };
   }
 
-  onHello({ node, incarnation, clientAddress, directoryId, levelMax, labels, isLogDamaged }: PeerHello): void {
+  onHello({ node, incarnation, clientAddress, directoryId, levelMax, labels }: PeerHello): void {
     const { error } = this.infoOf(node);
     const starts = this.#startsAfterHello(node, incarnation);
-    this.peers.set(node, { clientAddress, directoryId, levelMax, labels, starts, isRepairing: isLogDamaged, error });
+    this.peers.set(node, { clientAddress, directoryId, levelMax, labels, starts, error });
   }
 
   setError(node: ReplicaId, error: PeerError | null): void {

@@ -3,7 +3,7 @@ import type { Build } from '../../base/feature-level.js';
 import { invariant } from '../../base/invariant.js';
 import { contains } from '../../base/key-range.js';
 import type { Logger } from '../../base/logger.js';
-import { FIRST_SHARD, type ShardMapCache } from '../../placement/shard-map-cache.js';
+import type { ShardMapCache } from '../../placement/shard-map-cache.js';
 import type { ControlMessage, CopyConfirmation } from '../../proto/control-messages.js';
 import { META_GROUP } from '../../proto/frame.js';
 import { confStateOf, decodeGroupConf, encodeGroupConf, type GroupConf, isRemoved } from '../../proto/group-conf.js';
@@ -16,7 +16,6 @@ import type { Replica, ReplicaInit } from '../replica.js';
 import type { RequestTags } from '../request-tags.js';
 import type { Scheduler } from '../scheduler.js';
 import { EarlyMessages } from './early-messages.js';
-import { LostReplicas } from './lost-replicas.js';
 import { RetainedReplicas, type RetainedReplicasOptions } from './retained-replicas.js';
 import { replicaOnNode, ShardMembers } from './shard-members.js';
 
@@ -30,7 +29,7 @@ export interface ReplicaLifecycleOptions extends Omit<RetainedReplicasOptions, '
   readonly logger: Logger;
   readonly scheduler: Scheduler;
   readonly shardMap: ShardMapCache;
-  readonly admission: { readonly isParticipating: boolean; readonly isRepairing: boolean };
+  readonly admission: { readonly isParticipating: boolean };
   readonly createReplica: (init: ReplicaInit) => Replica;
   readonly onReplicaAdded: (localReplica: Replica) => void;
   readonly onReplicaRemoved: (localReplica: Replica) => void;
@@ -61,7 +60,7 @@ const NO_KEY = new Uint8Array(0);
  *
  * A replica is created on request of a member of its group, or by a local split. It stops when a membership change has
  * removed it, and is deleted once another replica has confirmed its own copy (`RetainedReplicas`). Its id is never used
- * again. A *lost* replica may have lost data, and stays stopped until its group has removed it.
+ * again.
  *
  * SAFETY: a replica was removed, but some node does not know that yet.
  * Claim:   no replica ever votes or acknowledges under that id again.
@@ -77,7 +76,6 @@ export class ReplicaLifecycle {
   readonly #tombstones: Map<number, ReplicaId>;
   readonly #deleting = new Set<number>();
   readonly #earlyMessages: EarlyMessages;
-  readonly #lostReplicas: LostReplicas;
   readonly #retainedReplicas: RetainedReplicas;
   /** The groups whose last request to create a replica was refused for good. */
   readonly #refused = new Set<number>();
@@ -88,9 +86,6 @@ export class ReplicaLifecycle {
     this.#options = options;
     this.#tombstones = new Map(options.storage.tombstones().map(({ group, replicaId }) => [group, replicaId]));
     this.#earlyMessages = new EarlyMessages(options.clock);
-    const { nodeId, clock, controlMessages, shardMap } = options;
-    const nodesOf = (group: number) => shardMap.nodesOf(group).filter((node) => node !== nodeId);
-    this.#lostReplicas = new LostReplicas({ controlMessages, clock, nodesOf });
     const deleteReplica = (group: number, replicaId: ReplicaId) => this.#deleteReplica(group, replicaId);
     this.#retainedReplicas = new RetainedReplicas({ ...options, deleteReplica });
   }
@@ -100,35 +95,19 @@ export class ReplicaLifecycle {
     const { storage, nodeId: node } = this.#options;
     // A parent has a lower id than its children, and must be started first.
     const recovered = [...storage.recoveredGroups()].sort((a, b) => a.group - b.group);
-    const isMetaLogDamaged = recovered.some(({ group, damaged }) => group === META_GROUP && damaged !== undefined);
     for (const recovery of recovered) {
-      const { group, conf: savedConf, confIndex, damaged } = recovery;
+      const { group, conf: savedConf, confIndex } = recovery;
       if (group === META_GROUP || savedConf === undefined) continue;
       const conf = decodeGroupConf(savedConf);
       const replicaId = replicaOnNode(conf, node);
-      const isForbidden =
-        this.#isTombstoned(group, replicaId) ||
-        (conf.isInherited && this.#isUntouchedSinceSplit(recovery) && !this.#isUnusedVoterId(conf, replicaId));
-      if (replicaId !== 0 && damaged === undefined && isForbidden) this.#retain(group, replicaId, conf);
-      // Damage to the meta group's log casts doubt on the whole data directory, so every shard replica counts as lost.
-      else if (isMetaLogDamaged || damaged !== undefined)
-        this.#lostReplicas.add(group, replicaId || makeReplicaId(node, /* ordinal */ 0));
+      if (replicaId !== 0 && this.#isTombstoned(group, replicaId)) this.#retain(group, replicaId, conf);
       else this.#createReplica(recovery, conf, confIndex);
     }
   }
 
-  /** A warning about replicas that may have lost data, or undefined if there are none. */
-  get problem(): string | undefined {
-    return this.#lostReplicas.warning;
-  }
-
-  get lostGroups(): readonly number[] {
-    return this.#lostReplicas.groups;
-  }
-
-  /** True if the store has data of replicas that are lost, or that are removed but still kept. */
+  /** True if the store has data of replicas that are removed but still kept. */
   get hasStoppedReplicas(): boolean {
-    return this.#lostReplicas.groups.length > 0 || this.#retainedReplicas.groups.length > 0;
+    return this.#retainedReplicas.groups.length > 0;
   }
 
   /** The replicas that do not run, although this node has their data or the shard map counts on their votes. */
@@ -141,42 +120,12 @@ export class ReplicaLifecycle {
       )
       .map(({ group }) => group);
     const causeOf = (group: number): ReplicaFault['cause'] => {
-      if (this.#lostReplicas.has(group)) return 'lost';
       if (this.#retainedReplicas.has(group)) return 'retained';
       return this.#refused.has(group) ? 'refused' : 'notCreated';
     };
-    return [...new Set([...expected, ...this.#lostReplicas.groups, ...this.#retainedReplicas.groups])]
+    return [...new Set([...expected, ...this.#retainedReplicas.groups])]
       .filter((group) => scheduler.find(group) === undefined)
       .map((shard) => ({ shard, cause: causeOf(shard) }));
-  }
-
-  /** Stops all shard replicas and marks them as lost. Called when this node suspects a data loss. */
-  stopAllReplicasAsLost(): void {
-    for (const { localReplica, members } of this.#shards.values()) {
-      this.#stopReplica(localReplica);
-      this.#lostReplicas.add(localReplica.groupId, members.id);
-    }
-  }
-
-  /**
-   * Called before the meta group's log repair is marked complete. Returns true once the repair may complete. The meta
-   * group splits only once, handing all client keys to `FIRST_SHARD`. The damage may have erased every trace of this
-   * node's replica of that shard. Replaying the split would then create it again under the same id. A tombstone
-   * prevents that.
-   */
-  tombstoneFirstShardIfLost(): boolean {
-    const { storage, nodeId, scheduler } = this.#options;
-    const metaReplica = scheduler.find(META_GROUP);
-    // The split may be among the committed entries that are not applied yet.
-    if (metaReplica === undefined || metaReplica.appliedIndex < metaReplica.commitIndex) return false;
-    if (this.#isBeingRemoved(FIRST_SHARD)) return false;
-    const hasMetaGroupSplit = storage.stateMachine.keyRange(META_GROUP)?.system === true;
-    const isFirstShardAccountedFor =
-      this.#shards.has(FIRST_SHARD) || this.#lostReplicas.has(FIRST_SHARD) || this.#tombstones.has(FIRST_SHARD);
-    if (!hasMetaGroupSplit || isFirstShardAccountedFor) return true;
-    // The first shard inherits the meta group's ids, whose ordinal is zero.
-    this.#retainedReplicas.add(FIRST_SHARD, makeReplicaId(nodeId, /* ordinal */ 0), /* nodes */ []);
-    return false;
   }
 
   #isBeingRemoved(group: number): boolean {
@@ -190,8 +139,8 @@ export class ReplicaLifecycle {
     for (const { group, parent, index, term, time, revision, conf } of inOrder) {
       const childConf = decodeGroupConf(conf);
       const replicaId = replicaOnNode(childConf, this.#options.nodeId);
-      if (this.#shards.has(group) || this.#lostReplicas.has(group) || this.#isBeingRemoved(group)) continue;
-      if (replicaId !== 0 && (this.#isTombstoned(group, replicaId) || !this.#isUnusedVoterId(childConf, replicaId))) {
+      if (this.#shards.has(group) || this.#isBeingRemoved(group)) continue;
+      if (replicaId !== 0 && this.#isTombstoned(group, replicaId)) {
         this.#retain(group, replicaId, childConf);
         continue;
       }
@@ -218,7 +167,7 @@ export class ReplicaLifecycle {
    * @param from - The sender's node id.
    */
   onUnknownReplica(from: number, group: number, message: Message): void {
-    if (this.#isBeingRemoved(group) || this.#lostReplicas.has(group)) return;
+    if (this.#isBeingRemoved(group)) return;
     // A tombstoned id can never be created again. `replicaLost` tells the group to continue without it.
     if (this.#isTombstoned(group, message.to)) {
       this.#options.controlMessages.sendThrottled(from, { type: 'replicaLost', group, replica: message.to });
@@ -232,24 +181,13 @@ export class ReplicaLifecycle {
   }
 
   /**
-   * Damage to the log can erase a replica's configuration, and expose that of an earlier, deleted replica on this node.
-   * The data must then stay until the group's leader has named the current replica, and has removed it.
-   */
-  #hasOutdatedLostId(group: number): boolean {
-    const lostId = this.#lostReplicas.idOf(group);
-    return lostId !== undefined && this.#isTombstoned(group, lostId);
-  }
-
-  /**
    * Sends a removal notice to replica `from` if it was removed from the group, and returns whether it did. The caller
    * then ignores the sender's message. A removed leader is exempt, because it has yet to transfer leadership.
    */
   notifyIfRemoved(localReplica: Replica, from: ReplicaId): boolean {
     const { groupId: group, conf } = localReplica;
     if (group === META_GROUP || localReplica.leader === from || !isRemoved(conf, from)) return false;
-    const node = nodeOf(from);
-    const successor = replicaOnNode(conf, node) || undefined;
-    this.#options.controlMessages.sendThrottled(node, { type: 'replicaRemoved', group, replica: from, successor });
+    this.#options.controlMessages.sendThrottled(nodeOf(from), { type: 'replicaRemoved', group, replica: from });
     return true;
   }
 
@@ -259,36 +197,13 @@ export class ReplicaLifecycle {
     else if (message.type === 'replicaCreated' && shard !== undefined) this.#onPeerReplicaCreated(from, shard);
     else if (message.type === 'checkMembership' && shard !== undefined)
       this.notifyIfRemoved(shard.localReplica, message.replica);
-    else if (message.type === 'replicaLost' && shard !== undefined) this.#onPeerReplicaLost(message.replica, shard);
     else if (message.type === 'createReplica') this.#onCreateRequest(from, message, shard);
-    else if (message.type === 'replicaRemoved') {
-      const { group, replica, successor } = message;
-      if (successor !== undefined && this.#hasOutdatedLostId(group)) this.#lostReplicas.add(group, successor);
-      this.#onRemovalNotice(from, group, replica, shard);
-    }
-  }
-
-  /**
-   * Only a confirmed leader reports the removal of a lost replica. Any other member may not know that the peer has
-   * had a later replica, whose id the peer has forgotten (`#hasOutdatedLostId`).
-   */
-  #onPeerReplicaLost(replicaId: ReplicaId, { localReplica }: TrackedReplica): void {
-    if (!localReplica.isEstablishedLeader || !isRemoved(localReplica.conf, replicaId)) return;
-    localReplica.confirmLeadership((isConfirmed) => {
-      if (!isConfirmed) return;
-      this.notifyIfRemoved(localReplica, replicaId);
-      localReplica.schedule();
-    });
+    else if (message.type === 'replicaRemoved' && shard !== undefined && shard.members.id <= message.replica)
+      this.#stopAndRetain(shard);
   }
 
   onConfirmation(confirmation: CopyConfirmation): void {
     this.#retainedReplicas.onConfirmation(confirmation);
-  }
-
-  #onRemovalNotice(from: number, group: number, replicaId: ReplicaId, shard: TrackedReplica | undefined): void {
-    if (shard !== undefined && shard.members.id <= replicaId) this.#stopAndRetain(shard);
-    const lostReplicaId = this.#lostReplicas.removeUpTo(group, replicaId);
-    if (lostReplicaId !== undefined) this.#retainedReplicas.add(group, lostReplicaId, [from]);
   }
 
   /**
@@ -296,7 +211,6 @@ export class ReplicaLifecycle {
    * has stopped ticking has a leader that counts it as a member.
    */
   tick(activeReplicas: Iterable<Replica>): void {
-    this.#lostReplicas.tick();
     this.#retainedReplicas.tick();
     for (const [group, replicaId] of this.#deletionsToRetry.splice(0)) this.#deleteReplica(group, replicaId);
     for (const localReplica of activeReplicas) {
@@ -320,7 +234,7 @@ export class ReplicaLifecycle {
     const now = this.#options.clock.now();
     if (localReplica.leader !== 0 || now - shard.lastMembershipCheckAt < MEMBERSHIP_CHECK_INTERVAL_MS) return;
     shard.lastMembershipCheckAt = now;
-    const peers = new Set([...localReplica.knownMembers.members.map(nodeOf), ...this.#options.shardMap.nodesOf(group)]);
+    const peers = new Set([...localReplica.knownMembers.map(nodeOf), ...this.#options.shardMap.nodesOf(group)]);
     peers.delete(this.#options.nodeId);
     for (const peer of peers)
       this.#options.controlMessages.send(peer, { type: 'checkMembership', group, replica: members.id });
@@ -395,9 +309,9 @@ export class ReplicaLifecycle {
   ): void {
     const { group, replica: replicaId, isVoter, index, conf, start } = message;
     if (nodeOf(replicaId) !== this.#options.nodeId || group === META_GROUP || this.#isBeingRemoved(group)) return;
-    if (existing !== undefined || this.#lostReplicas.has(group)) {
+    if (existing !== undefined) {
       // The request implies that any local replica with a lower id was removed.
-      if (!this.#hasOutdatedLostId(group)) this.#onRemovalNotice(from, group, replicaId - 1, existing);
+      if (existing.members.id < replicaId) this.#stopAndRetain(existing);
       return;
     }
     const { stateMachine, log } = this.#options.storage;
@@ -496,41 +410,20 @@ export class ReplicaLifecycle {
     return replicaId <= (this.#tombstones.get(group) ?? 0);
   }
 
-  // SAFETY: a node creates a replica, after its store was discarded or its log was corrupt or rolled back.
+  // SAFETY: a node creates a replica, perhaps after its store was discarded.
   // Claim:   the replica does not reuse an id under which this node has voted or acknowledged.
   // Why:     a new replica is either a learner or a voter from a split. A learner has not been a voter before
-  //          (`#onReplicaMissing`), and the leader that creates it resets its progress. A node that has never
-  //          lost a part of its log has a log or a tombstone for each id that it has used, and a discard keeps both.
-  //          Any other node creates a voter only with the configuration of the split, and only if the parent's local
-  //          replica still has the same id. After a loss it would not, because a damaged shard replica is replaced by
-  //          one with a new id (`LostReplicas`).
-  //
-  // The meta group is the exception, because its damaged replica is repaired and keeps its id. The first shard's
-  // replica is therefore not created during the repair, and its id is tombstoned before the repair ends.
-  //
-  // A node that must not create a replica reports it as lost, and the group removes it.
-  //
+  //          (`#onReplicaMissing`), and the leader that creates it resets its progress. The node has a log or a
+  //          tombstone for each id that it has used, and a discard keeps both.
+  // Assumes: a node that has lost part of its log does not run. If a rollback goes undetected, this check still refuses
+  //          a voter that began as a learner on this node. The node reports that id as lost, and the group removes it.
   // Tested:  test/unit/kv/replica-creation.test.ts, test/sim/scenarios/quorum-after-refusal.test.ts
-  /** Returns whether the id is one that a split has assigned, and that this node cannot have used and forgotten. */
+  /** Returns whether the id is one that a split has assigned. */
   #isUnusedVoterId({ origin, isInherited }: GroupConf, replicaId: ReplicaId): boolean {
-    const { scheduler, admission, storage } = this.#options;
     if (origin === undefined) return false;
-    const isParentId = scheduler.find(origin.from)?.replicaId === replicaId;
-    if (storage.damage.record().hasLostLog)
-      return isInherited === true && isParentId && !(origin.from === META_GROUP && admission.isRepairing);
-    // A voter whose id does not come from a split began as a learner on this node. If its replica is absent, the node
-    // has been rolled back without noticing.
+    const isParentId = this.#options.scheduler.find(origin.from)?.replicaId === replicaId;
     const isFounder = ordinalOf(replicaId) === 0;
     return isInherited === true || isFounder || isParentId || this.#isTombstoned(origin.from, replicaId);
-  }
-
-  /**
-   * Returns whether a replica that was found on disk at startup has neither voted nor appended since the split that
-   * created it. (A new child's log ends at `confIndex`, the index of its configuration.) The node may then have stopped
-   * before it checked `isUnusedVoterId`, so the caller must check it now.
-   */
-  #isUntouchedSinceSplit({ vote, lastIndex, confIndex }: GroupRecovery): boolean {
-    return vote === 0 && lastIndex === confIndex;
   }
 
   // SAFETY: a node is asked to create a replica before it has applied the split that creates the group.

@@ -16,7 +16,7 @@ interface PlacementCommandOptions {
 
 /**
  * Executes placement commands on a shard's leader: split the shard, transfer its leadership, move its replicas, or
- * remove a replica that has lost data. The sending node repeats each command until it has taken effect.
+ * remove a member that its node refuses to create. The sending node repeats each command until it has taken effect.
  */
 export class PlacementCommandHandler {
   readonly #options: PlacementCommandOptions;

@@ -4,7 +4,6 @@ import type { GroupConf } from '../../proto/group-conf.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { ConfState, ReplicaId } from '../../raft/messages.js';
 import type { GroupMembers } from '../membership/group-members.js';
-import type { KnownMembers } from '../membership/recovery-quorum.js';
 
 /**
  * The members of a shard's Raft group, as plain replica ids. Node identities, addresses and data loss are tracked once
@@ -24,11 +23,6 @@ export class ShardMembers implements GroupMembers {
     this.build = build;
     this.conf = conf;
     this.confIndex = confIndex;
-  }
-
-  /** The member ids, and `nextId`, which is above all ids used so far. */
-  get knownMembers(): KnownMembers {
-    return { members: [...this.conf.members.keys()], nextId: this.conf.nextId };
   }
 
   /** True if the committed configuration no longer includes this replica. */

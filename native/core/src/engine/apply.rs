@@ -532,7 +532,10 @@ impl Applier {
             None if runner == Runner::Inline => Err(ApplyError::Busy),
             None => match self.wal.read(group, from, job.to, EXECUTE_BYTES_MAX) {
                 Ok(records) => Ok(vec![Chunk::from(records)]),
-                Err(error) => Err(classify_wal_error(group, from, &error)),
+                Err(error) => {
+                    self.health.on_wal_error(&error);
+                    Err(classify_wal_error(group, from, &error))
+                }
             },
         }
     }

@@ -16,6 +16,12 @@ pub enum Cause {
     WrongCluster,
     /// `subdirectory` has files, but the identity file is missing.
     IdentityMissing { subdirectory: &'static str },
+    /// Durable bytes of the log have changed or are missing.
+    LogCorrupted,
+    /// A rollback was detected earlier, or the log has been salvaged.
+    LogLossRecorded,
+    /// The incarnations file is corrupt, or is missing although it was written.
+    IncarnationsUnusable,
     /// The node has taken part in a cluster, but has no log files.
     LogMissing,
     /// The store has data of a Raft group that the log does not know.

@@ -114,7 +114,8 @@ impl Core {
             subscribers.clone(),
         ));
         let queues = WorkQueues::new(&options, &store, &disk_space);
-        let health = Arc::new(Health::new(wal.clone(), queues.waker(subscribers.clone())));
+        let waker = queues.waker(subscribers.clone());
+        let health = Arc::new(Health::new(opened.identity.node_id, wal.clone(), waker));
         let builder = CoreBuilder {
             options,
             identity: opened.identity,
@@ -130,11 +131,7 @@ impl Core {
             store,
             queues,
         };
-        let core = builder.build(opened.dir_watch, opened.users, opened.lock);
-        if opened.has_unsaved_incarnations {
-            core.maintenance.request_incarnations_write();
-        }
-        core
+        builder.build(opened.dir_watch, opened.users, opened.lock)
     }
 
     pub fn start_threads(self: &Arc<Self>) -> Result<Vec<JoinHandle<()>>, EngineError> {
@@ -372,7 +369,6 @@ impl CoreBuilder {
                 maintenance: self.queues.maintenance.clone(),
                 disk_space: self.disk_space.clone(),
                 health: self.health.clone(),
-                incarnations: self.incarnations.clone(),
                 bootstrap_id: self.identity.bootstrap_id,
             },
         )

@@ -28,7 +28,6 @@ pub struct DamageRecord {
     /// True while the store's files are being deleted. Startup then repeats the deletion.
     pub is_discarding: bool,
     pub missing: BTreeSet<u32>,
-    pub has_lost_log: bool,
     /// The highest id of each group's removed replicas. It must outlast a damaged store.
     pub tombstones: BTreeMap<u32, u64>,
     pub conflicts: BTreeMap<u32, String>,
@@ -60,7 +59,7 @@ impl DamageRecord {
         json!({
             "reason": self.reason, "isReadOnly": self.is_read_only, "stopped": self.stopped,
             "isDiscarding": self.is_discarding, "missing": self.missing,
-            "hasLostLog": self.has_lost_log, "tombstones": self.tombstones,
+            "tombstones": self.tombstones,
             "conflicts": self.conflicts,
         })
     }
@@ -78,7 +77,6 @@ impl DamageRecord {
             stopped: from_value(field("stopped")).ok()?,
             is_discarding: from_value(field("isDiscarding")).ok()?,
             missing: from_value(field("missing")).ok()?,
-            has_lost_log: from_value(field("hasLostLog")).ok()?,
             tombstones: from_value(field("tombstones")).ok()?,
             conflicts: from_value(field("conflicts")).ok()?,
         })

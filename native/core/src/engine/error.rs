@@ -74,6 +74,8 @@ error_codes! {
     /// This node cannot apply a log entry, because a newer version wrote it or because of a bug.
     CannotApply = 50 => "ERAFT_CANNOT_APPLY",
     DataMissing = 51 => "ERAFT_DATA_MISSING",
+    /// The node may have lost votes or acknowledged entries, and must be replaced.
+    LogLost = 52 => "ERAFT_LOG_LOST",
 }
 
 impl ErrorCode {
@@ -219,7 +221,9 @@ impl From<WalError> for EngineError {
             WalError::UnsupportedFormat { file, found } => {
                 return Self::unsupported_format(&file, found, crate::wal::layout::FORMAT_VERSION);
             }
-            WalError::Corrupted { .. } => (ErrorCode::DataDamaged, None),
+            WalError::Corrupted { .. } | WalError::Salvaged { .. } => {
+                (ErrorCode::DataDamaged, None)
+            }
             WalError::Io { errno, .. } if error.is_resource_exhausted() => {
                 (ErrorCode::DiskFull, errno)
             }

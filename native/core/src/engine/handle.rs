@@ -15,6 +15,7 @@ use super::groups::{Group, GroupProgress};
 use super::health::Health;
 use super::identity::Identity;
 use super::leases::{LeaseCheck, Leases};
+use super::log_loss::LogLoss;
 use super::memory_disk::{crash_memory_disk, memory_files};
 use super::open::GroupRecovery;
 use super::options::{Options, validate_options};
@@ -532,22 +533,6 @@ impl EngineHandle {
         })
     }
 
-    /// Records durably that the group's damaged log has been repaired: its peers have sent again
-    /// everything that this replica may have acknowledged.
-    ///
-    /// @throws ERAFT_IO, ERAFT_DISK_FULL; the group then still counts as damaged
-    pub fn set_repaired(&self, group: u32) -> Result<(), EngineError> {
-        self.with_healthy_core(|core| {
-            // A start sets `DamageRecord::has_lost_log` if it finds a damaged group. Save that flag
-            // first, because no later start could set it again once the group is marked repaired.
-            core.store.damage.save()?;
-            // A group counts as damaged after a suspected rollback or after WAL corruption. Clear
-            // both causes.
-            core.incarnations.clear_rollback_suspicion(group)?;
-            Ok(core.wal.set_repaired(group)?)
-        })
-    }
-
     /// Returns each group that has a tombstone, with the highest removed replica id.
     pub fn tombstones(&self) -> Result<Vec<(u32, u64)>, EngineError> {
         self.with_core(|core| Vec::from_iter(core.store.damage.record().tombstones.clone()))
@@ -592,18 +577,22 @@ impl EngineHandle {
         })
     }
 
-    /// Records that this data directory may have been rolled back, and so may have lost votes or
-    /// acknowledged entries. Every later start reports the present groups as damaged, until each is
-    /// repaired or removed. A start before the meta group is repaired adds all newer groups.
-    /// Persisted in the background.
-    pub fn set_rollback_suspected(&self, reason: &str) -> Result<(), EngineError> {
-        self.with_healthy_core(|core| {
-            let damage = &core.store.damage;
-            damage.update(|record| record.has_lost_log = true);
-            core.incarnations.suspect_rollback(reason, &core.groups);
-            core.maintenance.request_incarnations_write();
+    /// Durably records that this data directory was rolled back, so that every later start is
+    /// refused. Then fails the engine with ERAFT_LOG_LOST. Also works if the engine has already
+    /// failed. Blocks.
+    ///
+    /// @throws ERAFT_IO, ERAFT_DISK_FULL; the call must then be repeated
+    pub fn record_rollback(&self, reason: &str) -> Result<(), EngineError> {
+        self.with_core(|core| {
+            core.incarnations.lock().log_loss = Some(reason.to_owned());
+            // If the write fails, maintenance retries it too, for the last time when the engine
+            // closes.
+            core.incarnations
+                .write()
+                .inspect_err(|_| core.maintenance.request_incarnations_write())?;
+            core.health.fail_after_log_loss(LogLoss::recorded(reason));
             Ok(())
-        })
+        })?
     }
 
     /// Returns the index just before the first entry that the log still holds.

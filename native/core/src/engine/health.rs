@@ -7,11 +7,13 @@ use super::cause::Cause;
 use super::completions::Notify;
 use super::data_dir;
 use super::error::{EngineError, ErrorCode};
+use super::log_loss::LogLoss;
 use super::os_error::node_stopped;
 use crate::panics::catch_panic;
 use crate::wal::{Wal, WalError};
 
 pub(crate) struct Health {
+    node_id: u32,
     wal: Arc<Wal>,
     /// Wakes every thread that may be waiting, so that it notices that the engine has stopped.
     wake_all_threads: Notify,
@@ -20,8 +22,9 @@ pub(crate) struct Health {
 }
 
 impl Health {
-    pub fn new(wal: Arc<Wal>, wake_all_threads: Notify) -> Self {
+    pub fn new(node_id: u32, wal: Arc<Wal>, wake_all_threads: Notify) -> Self {
         Self {
+            node_id,
             wal,
             wake_all_threads,
             stopping: Default::default(),
@@ -35,11 +38,23 @@ impl Health {
         (self.wake_all_threads)();
     }
 
+    pub(super) fn fail_after_log_loss(&self, loss: LogLoss) {
+        self.fail(loss.into_error(self.node_id));
+    }
+
+    /// Stops the engine if `error` shows that the log is corrupt.
+    pub fn on_wal_error(&self, error: &WalError) {
+        if let Some(loss) = LogLoss::from_wal_error(error) {
+            self.fail_after_log_loss(loss);
+        }
+    }
+
     /// Returns the engine's fatal error, if any. A WAL failure also fails the engine.
     pub fn failure(&self) -> Option<&EngineError> {
         if self.failure.get().is_none()
             && let Some(error) = self.wal.failure()
         {
+            self.on_wal_error(&error);
             self.fail(wal_failure(error));
         }
         self.failure.get()

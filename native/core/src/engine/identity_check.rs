@@ -28,14 +28,6 @@ pub(super) fn load_or_create_identity(
             // and only its marker file remains.
             remove_restore_marker(fs, dir)?;
         }
-        // Only an uninitialized node may lack a log.
-        if !identity.uninitialized && list_dir(fs, &dir.join(LOG_DIR))?.is_empty() {
-            return Err(incomplete_dir_error(
-                dir,
-                Cause::LogMissing,
-                "the log is missing, including the votes and entries that this node has acknowledged",
-            ));
-        }
         return Ok(identity);
     }
     if has_file(fs, dir, RESTORING_FILE)? {
@@ -69,8 +61,8 @@ fn has_file(fs: &dyn FileSystem, dir: &Path, name: &str) -> Result<bool, EngineE
     Ok(list_dir(fs, dir)?.iter().any(|entry| entry == name))
 }
 
-/// Builds the error for a data directory in which the log, the store or the identity file is
-/// missing or does not match the others.
+/// Builds the error for a data directory in which the store or the identity file is missing or
+/// does not match the other files.
 pub(super) fn incomplete_dir_error(dir: &Path, cause: Cause, reason: &str) -> EngineError {
     EngineError::detailed(
         ErrorCode::DataDamaged,

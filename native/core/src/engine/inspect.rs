@@ -8,6 +8,8 @@ use super::data_dir::{IDENTITY_FILE, LOG_DIR, STORE_DIR};
 use super::error::{EngineError, ErrorCode};
 use super::hex::Hex;
 use super::identity::Identity;
+use super::incarnations::StoredIncarnations;
+use super::log_loss::LogLoss;
 use super::os_error::{exists, io_error, log_error, store_open_error};
 use super::snapshots::backup::find_backup_defect;
 use crate::snapshot::Reader;
@@ -15,9 +17,10 @@ use crate::store::{
     IncrementReader, inspect_store, is_exported_data_key, is_exported_session_key, is_valid_row,
 };
 use crate::sys::{FileSystem, RealFileSystem};
-use crate::wal::{GroupState, inspect_log};
+use crate::wal::{GroupState, LogSummary, WalError, inspect_log};
 
-/// Returns `{"kind":"snapshot"|"backup"|"log"|"data", …}`. Verifies everything that it reads.
+/// Returns `{"kind":"snapshot"|"backup"|"log"|"data", …}`. Verifies everything that it reads. If a
+/// data directory has lost part of its log, `logLoss` has the reason, and the rest is described.
 ///
 /// @throws ERAFT_DATA_DAMAGED with the location, ERAFT_DATA_VERSION, ERAFT_IO, or ERAFT_CONFIG if
 ///   the path is none of these kinds
@@ -32,7 +35,8 @@ pub fn inspect_files(path: &Path) -> Result<String, EngineError> {
         return Ok(inspect_data_dir(&fs, path)?.to_string());
     }
     if names.iter().any(|name| name.ends_with(".log")) {
-        return Ok(inspect_wal(&fs, path)?.to_string());
+        let log = inspect_log(&fs, path).map_err(|e| log_error(path, e))?;
+        return Ok(log_json(&log).to_string());
     }
     let path = path.display();
     let message = format!("{path} is not an eraft snapshot, log or data directory");
@@ -163,14 +167,13 @@ fn inspect_snapshot(reader: &mut Reader) -> Result<JsonObject, EngineError> {
     Ok(object)
 }
 
-fn inspect_wal(fs: &dyn FileSystem, path: &Path) -> Result<JsonObject, EngineError> {
-    let log = inspect_log(fs, path).map_err(|e| log_error(path, e))?;
+fn log_json(log: &LogSummary) -> JsonObject {
     let mut object = JsonObject::with_kind("log");
     object
         .raw_field("segments", log.segments)
         .raw_field("bytes", log.bytes)
         .raw_field("groups", json_array(log.groups.iter().map(log_group_json)));
-    Ok(object)
+    object
 }
 
 fn log_group_json(state: &GroupState) -> JsonObject {
@@ -198,7 +201,9 @@ fn log_group_json(state: &GroupState) -> JsonObject {
 
 fn inspect_data_dir(fs: &dyn FileSystem, dir: &Path) -> Result<JsonObject, EngineError> {
     let mut object = JsonObject::with_kind("data");
+    let mut loss = None;
     if let Some(identity) = Identity::read(fs, dir)? {
+        loss = LogLoss::find_in_files(fs, dir, &identity, &StoredIncarnations::read(fs, dir)?)?;
         object
             .hex_field("bootstrapId", Some(identity.bootstrap_id))
             .raw_field("nodeId", identity.node_id)
@@ -208,7 +213,21 @@ fn inspect_data_dir(fs: &dyn FileSystem, dir: &Path) -> Result<JsonObject, Engin
     }
     let log_dir = dir.join(LOG_DIR);
     if exists(fs, &log_dir)? {
-        object.raw_field("log", inspect_wal(fs, &log_dir)?);
+        let error = match inspect_log(fs, &log_dir) {
+            Ok(log) => {
+                object.raw_field("log", log_json(&log));
+                log.salvaged
+                    .map(|description| WalError::Salvaged { description })
+            }
+            Err(error) => Some(error),
+        };
+        if let Some(error) = error {
+            let log_loss = LogLoss::from_wal_error(&error);
+            loss = Some(log_loss.ok_or_else(|| log_error(&log_dir, error))?);
+        }
+    }
+    if let Some(loss) = loss {
+        object.string_field("logLoss", &loss.reason);
     }
     object.raw_field("store", store_json(&dir.join(STORE_DIR))?);
     Ok(object)

@@ -449,9 +449,7 @@ impl Maintainer {
         }
     }
 
-    /// Writes the incarnations file. It holds any suspicion of a rollback, which a restart must not
-    /// forget: the peer that reported the rollback may be down by then. A failed write is therefore
-    /// retried until it succeeds. Stopping the node instead would lose the suspicion.
+    /// Writes the incarnations file. A failed write is retried until it succeeds.
     fn write_incarnations(&self) {
         match self.incarnations.write() {
             Ok(()) => _ = self.incarnations_retry.cancel(),

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use super::data_dir::{IDENTITY_FILE, STORE_DIR};
 use super::error::{EngineError, ErrorCode};
-use super::incarnations::Incarnations;
+use super::incarnations::StoredIncarnations;
 use crate::store::MemoryDisk;
 use crate::sys::{FileSystem, MemoryFileSystem, RealFileSystem};
 
@@ -106,7 +106,8 @@ pub fn copy_memory_disk(from: &str, to: &str) -> Result<(), EngineError> {
 pub fn memory_membership_record(name: &str) -> Result<Vec<u8>, EngineError> {
     let files = disk(name)?.files.clean_copy(); // a copy has no injected faults
     let dir = find_data_dir(name, &files)?;
-    Ok(Incarnations::read(&files, &dir)?.membership_record)
+    let stored = StoredIncarnations::read(&files, &dir)?;
+    Ok(stored.or_empty().membership_record)
 }
 
 fn find_data_dir(name: &str, files: &MemoryFileSystem) -> Result<PathBuf, EngineError> {

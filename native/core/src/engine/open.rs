@@ -4,11 +4,10 @@
 //! Formatting is crash-safe because the identity file is made durable before the WAL and the store
 //! are created. A directory with data but no identity file was therefore damaged externally.
 
+use std::cell::Cell;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-
-use rustc_hash::FxHashSet;
 
 use super::cause::Cause;
 use super::clock::Clock;
@@ -21,20 +20,21 @@ use super::identity::Identity;
 use super::identity_check::{
     has_identity_file, incomplete_dir_error, load_or_create_identity, require_identity,
 };
-use super::incarnations::{Incarnations, begin_incarnation};
+use super::incarnations::{INCARNATIONS_FILE, Incarnations, StoredIncarnations};
 use super::lock::DirLock;
+use super::log_loss::LogLoss;
 use super::memory_disk::{self, memory_store};
 use super::options::Options;
-use super::os_error::{is_disk_full, log_error, store_open_error};
+use super::os_error::{io_error, is_disk_full, log_error, store_open_error};
 use super::snapshots::archive::remove_unfinished_archives;
 use super::store_slot::{StoreFiles, StoreSlot};
 use super::users_file::UsersFile;
-use super::{dir_swap, reconcile, repair, reserve};
+use super::{dir_swap, reconcile, reserve, salvage};
 use crate::store::{
     AppliedPosition, MemoryDisk, Store, StoreError, StoreLimits, StoreOptions, unlisted_tables,
 };
 use crate::sys::{FileSystem, Space};
-use crate::wal::{self, Damage, GroupState, Wal, WalOptions};
+use crate::wal::{self, GroupState, RecoveredWal, Wal, WalError, WalOptions};
 
 /// The first WAL segment is small, so that a nearly empty store uses little disk space.
 const FIRST_SEGMENT_BYTES: u64 = 1024 * 1024;
@@ -52,9 +52,6 @@ pub struct GroupRecovery {
     pub applied: AppliedPosition,
     /// The last index whose effects RocksDB has flushed to disk.
     pub flushed: u64,
-    /// True if the log was damaged, and either ended before the store's flushed index or had
-    /// another term there. The log is now empty and starts after that index.
-    pub store_ahead: bool,
 }
 
 /// A locked data directory after crash recovery.
@@ -63,8 +60,6 @@ pub(crate) struct OpenedDir {
     pub dir_watch: DirWatch,
     pub identity: Identity,
     pub incarnations: Incarnations,
-    /// True if `incarnations` has changes that could not be written to its file.
-    pub has_unsaved_incarnations: bool,
     pub users: UsersFile,
     pub groups: Groups,
     /// The size of the reserve file.
@@ -94,7 +89,7 @@ pub(crate) fn open(
     // in a formatted directory. Elsewhere, a file with that name is not ours.
     let is_formatted = has_identity_file(&*fs, &dir)?;
     if is_formatted {
-        // Opening the store rewrites some of its files, so this check must come first.
+        // A salvage opens the store before the log, which rewrites some of the store's files.
         let log_dir = dir.join(LOG_DIR);
         wal::check_format(&*fs, &log_dir).map_err(|e| log_error(&log_dir, e))?;
         reserve::release(&*fs, &dir);
@@ -156,46 +151,66 @@ fn open_locked(
 ) -> Result<(OpenedDir, Vec<GroupRecovery>), EngineError> {
     let dir = options.dir.clone();
     let identity = load_or_create_identity(&*fs, &dir, options)?;
+    let mut incarnations = load_incarnations(&*fs, options, &identity)?;
+    // The log is verified before the store is opened, which can delete files. Only a salvage needs
+    // the store first.
+    let recovered_wal = Cell::new(match options.salvage_log {
+        true => None,
+        false => Some(recover_wal(&*fs, &dir, &identity)?),
+    });
     let damage = DamageFile::load(DataDir::new(fs.clone(), dir.clone()))?;
     let files = store_files(&dir, options, &identity)?;
-    let is_repairable =
-        |error: &EngineError| options.repair && error.cause == Some(Cause::StoreDamaged);
-    // An error that peers can repair stays in `store`, and leads to `open_without_store` below.
+    let is_rebuildable =
+        |error: &EngineError| options.rebuild_store && error.cause == Some(Cause::StoreDamaged);
+    // If peers can rebuild the store, its error leads to `open_without_store` below.
     let store = match files.recover(&damage) {
-        Err(error) if !is_repairable(&error) => return Err(error),
+        Err(error) if !is_rebuildable(&error) => return Err(error),
         store => store,
     };
-    // Records this start, so that peers can detect a rollback to an older copy of the directory.
-    let mut incarnations = begin_incarnation(&*fs, &dir, options)?;
-    let open_wal = |store: &Store| open_log(&fs, &dir, options, clock, subscribers, store);
+    // The WAL's salt is also `entropy_seed`. The rotation gives the id a different value.
+    incarnations.begin(options.entropy_seed().rotate_left(16));
+    if !options.salvage_log {
+        // This precedes the start of the WAL, which may use up the free space.
+        write_incarnations(&*fs, &dir, &incarnations)?;
+    }
+    let open_wal = |store: &Store| {
+        open_log(
+            &fs,
+            options,
+            clock,
+            subscribers,
+            store,
+            recovered_wal.take(),
+        )
+        .map_err(|error| wal_open_error(&dir, &identity, error))
+    };
     // Also completes operations that a crash has interrupted.
     let reconciled = store.and_then(|store| {
         let open_wal = || open_wal(&store);
         let (wal, logs) = reconcile::open_and_reconcile(&dir, &store, options.stepped, &open_wal)?;
         // RocksDB opens an emptied directory, or a truncated manifest, as an older state.
-        if options.repair && logs.iter().any(|log| lacks_needed_state(&store, log)) {
+        if options.rebuild_store && logs.iter().any(|log| lacks_needed_state(&store, log)) {
             let reason = "it ends before the log starts, so files were deleted or truncated";
             let error = StoreError::damaged_file(reason.to_owned());
             return Err(store_open_error(&files.path, error));
         }
         Ok((store, (wal, logs)))
     });
-    let (store, (wal, logs)) = match reconciled {
-        Err(error) if is_repairable(&error) => {
+    let (store, (wal, mut logs)) = match reconciled {
+        Err(error) if is_rebuildable(&error) => {
             open_without_store(&files, &damage, &error, &open_wal)?
         }
         reconciled => reconciled?,
     };
-    let mut recovered = recover_groups(options, &wal, &store, logs)?;
-    // Recovery may have filled the disk, so a failed write does not stop the start. It is repeated
-    // in the background. That is safe, because the write that clears the meta group's suspicion
-    // also stores the added groups.
-    let has_unsaved_incarnations = options.track_incarnations
-        && mark_suspected_groups(&mut incarnations, &mut recovered)
-        && incarnations.write(&*fs, &dir).is_err();
-    if recovered.iter().any(|group| group.log.damage.is_some()) {
-        damage.update(|record| record.has_lost_log = true);
+    let is_salvaged = logs.iter().any(|log| log.damage.is_some());
+    if !is_salvaged && let Some(loss) = LogLoss::find_in_store(&store, &logs) {
+        refuse_or_record(loss, &*fs, options, &identity, &mut incarnations)?;
     }
+    if let Some(reason) = &incarnations.log_loss {
+        salvage::mark_logs_as_damaged(&store, &mut logs, reason);
+    }
+    salvage::rebase_damaged_logs(&dir, &wal, options.stepped, &store, &mut logs)?;
+    let recovered = check_store_matches_logs(&dir, &store, logs)?;
     remove_unfinished_archives(&*fs, &dir)?;
     let opened = OpenedDir {
         dir_watch: DirWatch::capture(fs.clone(), &dir),
@@ -203,7 +218,6 @@ fn open_locked(
         dir: DataDir::new(fs, dir),
         identity,
         incarnations,
-        has_unsaved_incarnations,
         groups: Groups::new(recovered.iter().map(group_from_recovery)),
         reserved_bytes: 0,
         wal,
@@ -213,47 +227,61 @@ fn open_locked(
     Ok((opened, recovered))
 }
 
-/// Returns the state of each group, once its log matches the store.
-fn recover_groups(
+/// Reads the incarnations file, and checks it and the presence of the log for a loss.
+fn load_incarnations(
+    fs: &dyn FileSystem,
     options: &Options,
-    wal: &Wal,
-    store: &Store,
-    mut logs: Vec<GroupState>,
-) -> Result<Vec<GroupRecovery>, EngineError> {
-    // If corruption has left a log inconsistent with the store, make the log start after the
-    // store's flushed index. Returns the groups whose log lacked the entry at that index.
-    let groups_with_store_ahead =
-        repair::rebase_damaged_logs(&options.dir, wal, options.stepped, store, &mut logs)?;
-    let mut recovered = check_log_matches_store(&options.dir, store, logs)?;
-    for group in &mut recovered {
-        group.store_ahead = groups_with_store_ahead.contains(&group.log.group);
+    identity: &Identity,
+) -> Result<Incarnations, EngineError> {
+    let stored = StoredIncarnations::read(fs, &options.dir)?;
+    let loss = LogLoss::find_in_files(fs, &options.dir, identity, &stored)?;
+    let mut incarnations = stored.or_empty();
+    if let Some(loss) = loss {
+        refuse_or_record(loss, fs, options, identity, &mut incarnations)?;
     }
-    Ok(recovered)
+    Ok(incarnations)
 }
 
-/// Marks the logs as damaged that may lack entries because the directory is an older copy.
-/// Returns true if the set of suspected groups has changed.
-fn mark_suspected_groups(incarnations: &mut Incarnations, recovered: &mut [GroupRecovery]) -> bool {
-    // A node that repairs its meta group may ignore the signs of a rollback
-    // (ts/multiraft/membership/admission.ts). A group without a mark was created during that
-    // repair, so it too may have been rolled back.
-    let meta_log = recovered.iter().find(|group| group.log.group == META_GROUP);
-    if let Some(damage) = meta_log.and_then(|group| group.log.damage.as_ref())
-        && recovered.iter().any(|group| group.log.damage.is_none())
-    {
-        incarnations.suspect_rollback(&damage.description, []);
+/// Fails the start. A salvage instead makes the loss durable, because it will erase the evidence.
+fn refuse_or_record(
+    loss: LogLoss,
+    fs: &dyn FileSystem,
+    options: &Options,
+    identity: &Identity,
+    incarnations: &mut Incarnations,
+) -> Result<(), EngineError> {
+    if !options.salvage_log {
+        return Err(loss.into_error(identity.node_id));
     }
-    let found = recovered.iter().map(|group| group.log.group).collect();
-    let has_changed = incarnations.update_suspected_groups(found);
-    for GroupRecovery { log, .. } in recovered {
-        if let (None, Some(reason)) = (&log.damage, incarnations.suspicion_of(log.group)) {
-            log.damage = Some(Damage {
-                description: reason.clone(),
-                ..Damage::default()
-            });
-        }
+    if incarnations.log_loss.is_some() {
+        return Ok(());
     }
-    has_changed
+    incarnations.log_loss = Some(loss.reason);
+    write_incarnations(fs, &options.dir, incarnations)
+}
+
+fn write_incarnations(
+    fs: &dyn FileSystem,
+    dir: &Path,
+    incarnations: &Incarnations,
+) -> Result<(), EngineError> {
+    let written = incarnations.write(fs, dir);
+    written.map_err(|error| io_error(&dir.join(INCARNATIONS_FILE), &error))
+}
+
+fn recover_wal(
+    fs: &dyn FileSystem,
+    dir: &Path,
+    identity: &Identity,
+) -> Result<RecoveredWal, EngineError> {
+    RecoveredWal::intact(fs, &dir.join(LOG_DIR)).map_err(|e| wal_open_error(dir, identity, e))
+}
+
+fn wal_open_error(dir: &Path, identity: &Identity, error: WalError) -> EngineError {
+    match LogLoss::from_wal_error(&error) {
+        Some(loss) => loss.into_error(identity.node_id),
+        None => log_error(&dir.join(LOG_DIR), error),
+    }
 }
 
 /// Opens only the WAL, after `error` has shown that the store is damaged. Its files stay as they
@@ -276,17 +304,17 @@ fn open_without_store(
     Ok((store, (wal, logs)))
 }
 
-/// Returns true if the log was compacted beyond the group's state in the store, and the node needs
-/// that state.
+/// Returns true if the log was compacted beyond the group's state in the store, and that state is
+/// needed.
 ///
-/// A lost replica needs no state, because it does not run before its group has removed it. Even an
-/// intact store can lack its shard, if the corruption has destroyed one of these:
+/// Unsafe recovery does without a shard whose log is damaged and whose state is missing. Even an
+/// intact store can lack that shard, if the corruption has destroyed one of these:
 ///
 /// - the entry of the split that created the shard, before the store had flushed it;
 /// - the record of the replica's removal, of which a rebuilt store has no tombstone either.
 fn lacks_needed_state(store: &Store, log: &GroupState) -> bool {
-    let is_lost_replica = log.group != META_GROUP && log.damage.is_some();
-    let is_needed = !is_lost_replica && !store.is_discarded(log.group);
+    let is_damaged_shard = log.group != META_GROUP && log.damage.is_some();
+    let is_needed = !is_damaged_shard && !store.is_discarded(log.group);
     is_needed && store.applied(log.group).index < log.compacted_index
 }
 
@@ -299,15 +327,16 @@ fn group_from_recovery(recovered: &GroupRecovery) -> Group {
     group
 }
 
+/// Starts the WAL. It is recovered first, unless `recovered` has the result of that.
 fn open_log(
     fs: &Arc<dyn FileSystem>,
-    dir: &Path,
     options: &Options,
     clock: &Clock,
     subscribers: &Arc<Subscribers>,
     store: &Store,
-) -> Result<reconcile::OpenedWal, EngineError> {
-    let path = dir.join(LOG_DIR);
+    recovered: Option<RecoveredWal>,
+) -> Result<reconcile::OpenedWal, WalError> {
+    let path = options.dir.join(LOG_DIR);
     let clock = clock.clone();
     let subscribers = subscribers.clone();
     let log_options = WalOptions {
@@ -323,21 +352,19 @@ fn open_log(
         direct_io: options.direct_io,
         busy_poll: Duration::from_micros(options.poll_micros),
         salt: options.entropy_seed(),
-        repair_groups: options.repair.then(|| groups_to_repair(store)),
+        salvage_groups: options.salvage_log.then(|| groups_to_salvage(store)),
         clock_micros: Arc::new(move || clock.micros()),
     };
-    Wal::open(
-        fs.clone(),
-        &path,
-        log_options,
-        Arc::new(move || subscribers.wake_all()),
-    )
-    .map_err(|e| log_error(&path, e))
+    let notify = Arc::new(move || subscribers.wake_all());
+    match recovered {
+        Some(recovered) => Wal::start(fs.clone(), &path, log_options, notify, recovered),
+        None => Wal::open(fs.clone(), &path, log_options, notify),
+    }
 }
 
 /// Returns the groups to report as damaged if the WAL is corrupt, even if no trace of them is left
 /// in it.
-fn groups_to_repair(store: &Store) -> Vec<u32> {
+fn groups_to_salvage(store: &Store) -> Vec<u32> {
     match store.groups() {
         groups if groups.is_empty() => vec![META_GROUP],
         groups => groups,
@@ -402,26 +429,13 @@ fn store_files(
     })
 }
 
-/// Checks that each group's index in the store lies between the log's compacted and last indexes
-/// (safety rule 4 in docs/internals/safety-rules.md). Otherwise the log or the store has been
-/// replaced. `lacks_needed_state` has the exceptions.
-fn check_log_matches_store(
+/// Checks that no log starts after its group's state in the store (safety rule 4 in
+/// docs/internals/safety-rules.md). `lacks_needed_state` has the exceptions.
+fn check_store_matches_logs(
     dir: &Path,
     store: &Store,
     logs: Vec<GroupState>,
 ) -> Result<Vec<GroupRecovery>, EngineError> {
-    let log_groups: FxHashSet<u32> = logs.iter().map(|log| log.group).collect();
-    if store
-        .groups()
-        .iter()
-        .any(|group| !log_groups.contains(group))
-    {
-        return Err(incomplete_dir_error(
-            dir,
-            Cause::GroupMissingFromLog,
-            "the store has a group that is missing from the log; the log was emptied or replaced",
-        ));
-    }
     logs.into_iter()
         .map(|log| {
             let (group, flushed) = (log.group, store.flushed_index(log.group));
@@ -441,22 +455,7 @@ fn check_log_matches_store(
                     ),
                 ));
             }
-            if flushed > log.last_index {
-                return Err(incomplete_dir_error(
-                    dir,
-                    Cause::LogBehindStore {
-                        group,
-                        flushed_index: flushed,
-                        last_index: log.last_index,
-                    },
-                    &format!(
-                        "the store contains entry {flushed} of group {group}, but the log ends at entry {}; the log was \
-                         emptied or is an older copy",
-                        log.last_index
-                    ),
-                ));
-            }
-            Ok(GroupRecovery { applied, flushed, log, store_ahead: false })
+            Ok(GroupRecovery { applied, flushed, log })
         })
         .collect()
 }
@@ -464,7 +463,6 @@ fn check_log_matches_store(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::os_error::io_error;
 
     #[test]
     fn a_start_that_fails_on_a_full_disk_keeps_deleted_tables_and_names_their_directory() {

@@ -32,12 +32,12 @@ pub struct Options {
     pub memory_disk: Option<String>,
     /// Whether to reject a directory that has no identity file, instead of formatting it.
     pub must_exist: bool,
-    /// Whether to record each start (an *incarnation*), so that peers can detect that the directory
-    /// was replaced by an older copy. Needed if the node has peers or may get some.
-    pub track_incarnations: bool,
-    /// Whether to open a directory with a corrupt log or store, so that peers can repair it. See
-    /// `wal::GroupState::damage`.
-    pub repair: bool,
+    /// Whether to open a directory whose store is too damaged to open, so that peers can rebuild
+    /// it. See `DamageRecord::missing`.
+    pub rebuild_store: bool,
+    /// Whether to open a directory that has lost part of its log, for unsafe recovery. See
+    /// `salvage.rs`. No incarnation is recorded, so no node may run with this option.
+    pub salvage_log: bool,
     /// The size of a full WAL file.
     pub segment_bytes: u64,
     /// The bytes of recent log entries that the WAL keeps in memory.

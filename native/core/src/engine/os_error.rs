@@ -127,8 +127,7 @@ pub(super) fn log_error(path: &Path, error: WalError) -> EngineError {
     let advice = match error {
         WalError::UnsupportedFormat { .. } => return error.into(),
         WalError::Corrupted { .. } => Some(
-            "do not delete anything; other nodes may still have the damaged data. Replace this node through a membership \
-                 change, or restore the whole data directory from a backup",
+            "replace this node (docs/how-to/operate/replace-node.md), and keep its data directory while any shard lacks a quorum",
         ),
         WalError::InvalidOptions { .. } => Some("correct the log size options"),
         _ => None,

@@ -333,7 +333,8 @@ impl ReadPool {
                 to,
                 bytes_max,
             } => {
-                out.extend(self.wal.read(group, from, to, bytes_max)?);
+                let records = self.wal.read(group, from, to, bytes_max);
+                out.extend(records.inspect_err(|error| self.health.on_wal_error(error))?);
             }
             ReadRequest::Scrub(_) => unreachable!("`advance` handles a scrub"),
         }

@@ -74,7 +74,7 @@ pub(super) fn open_and_reconcile(
 /// Deletes the logs of removed replicas. Returns true if there were any.
 ///
 /// Besides unfinished removals, this covers *leftovers*: log entries of a removed group that has no
-/// state in the store. WAL corruption can make such entries reappear. A replica that was created
+/// state in the store. A salvage can make such entries reappear. A replica that was created
 /// again after the removal is never taken for a leftover, because it either has state in the store
 /// or has no entries.
 fn finish_removals(
@@ -99,8 +99,7 @@ fn finish_removals(
     groups.dedup();
     for group in &groups {
         wait_durable(wal.remove_group(*group))?;
-        // Forget any corruption that was recorded for the group's log.
-        wal.clear_removed_group_damage(*group)?;
+        wal.forget_salvaged_log(*group)?;
         store.finish_removal(*group)?;
     }
     Ok(!groups.is_empty())

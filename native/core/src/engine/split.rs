@@ -76,7 +76,7 @@ impl SplitChildren {
                 || self.wal.compacted_index(child.group) > child.applied.index;
             match started {
                 // The WAL rejects the base as outdated, because the child has since installed a
-                // snapshot or been removed, or because a log repair repeats an old split.
+                // snapshot or been removed, or because a salvaged log repeats an old split.
                 Err(WalError::InvalidBatch { .. }) if is_superseded => continue,
                 Err(WalError::Closed) => return Err(EngineError::closed()),
                 Err(error) => return Err(start_log_error(&child, error)),

@@ -9,7 +9,7 @@ use crate::sys;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WalError {
     /// Durable bytes have changed or are missing. The failed call has not modified or removed any
-    /// file, unless it attempted a repair (see `repair.rs`). `group` is the affected Raft group, or
+    /// file, unless it attempted a salvage (`salvage.rs`). `group` is the affected Raft group, or
     /// `None` if there are several or it is unknown. `last_index` is `None` if the end of the lost
     /// range is unknown.
     #[error(
@@ -24,6 +24,10 @@ pub enum WalError {
         last_index: Option<u64>,
         reason: &'static str,
     },
+    /// The WAL has valid checksums only because a salvage has dropped its corrupted part. No file
+    /// was modified.
+    #[error("the log was salvaged by eraft recover after an earlier error: {description}")]
+    Salvaged { description: String },
     /// The file was written by another version of eraft. No file was modified.
     #[error("{} has log format {found}; this eraft reads format {}", .file.display(), super::layout::FORMAT_VERSION)]
     UnsupportedFormat { file: PathBuf, found: u32 },

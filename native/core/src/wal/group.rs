@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::items::CheckpointedGroup;
 use super::queue::QueuedRecord;
-use super::types::{Base, Chunk, Damage, DurableGroup, GroupState, GroupStatus, HardState};
+use super::types::{Base, Chunk, DurableGroup, GroupState, GroupStatus, HardState};
 use crate::record::Header;
 
 /// The capacity that `shrink_if_nearly_empty` keeps for normal traffic.
@@ -141,8 +141,8 @@ pub struct GroupLog {
     /// The WAL sequence number of the last submission that overwrote entries. Unlike serial
     /// numbers, sequence numbers count whole submissions.
     pub last_overwrite_seq: u64,
-    /// Set if the group may have lost acknowledged entries to corruption, until it is repaired.
-    pub damage: Option<Damage>,
+    /// Set if the group may have lost acknowledged entries to corruption.
+    pub damage: Option<String>,
     /// (index, payload) of the configuration entries after `persisted.conf`, as found when the WAL
     /// was opened.
     pub conf_records: Vec<(u64, Vec<u8>)>,

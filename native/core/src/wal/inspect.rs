@@ -7,7 +7,7 @@ use super::layout::{
     SEGMENT_HEADER_BYTES, SegmentHeader, SegmentHeaderError, segment_numbers, segment_path,
 };
 use super::recovery::recover;
-use super::repair_state::RepairState;
+use super::salvage_state::SalvageState;
 use super::types::GroupState;
 use crate::sys::{self, FileSystem, OpenMode};
 
@@ -19,6 +19,8 @@ pub struct LogSummary {
     pub bytes: u64,
     /// The log and Raft state of each Raft group.
     pub groups: Vec<GroupState>,
+    /// The corruption after which the WAL was salvaged, if it was.
+    pub salvaged: Option<String>,
 }
 
 /// Runs recovery in read-only mode. Like `Wal::open`, it reads all segments in full. Errors:
@@ -26,13 +28,20 @@ pub struct LogSummary {
 pub fn inspect_log(fs: &dyn FileSystem, dir: &Path) -> Result<LogSummary, WalError> {
     let names = fs.list(dir).map_err(WalError::io("list", dir))?;
     let segment_ids = segment_numbers(&names);
-    // Exists only while the repair of an earlier corruption is unfinished.
-    let repair_state = RepairState::read(fs, dir)?;
-    let state = recover(fs, dir, &segment_ids, repair_state.as_ref(), OpenMode::Read)?.state;
+    let salvage_state = SalvageState::read(fs, dir)?;
+    let state = recover(
+        fs,
+        dir,
+        &segment_ids,
+        salvage_state.as_ref(),
+        OpenMode::Read,
+    )?
+    .state;
     Ok(LogSummary {
         segments: state.segments.len(),
         bytes: state.bytes(),
         groups: state.recovered_groups(),
+        salvaged: salvage_state.map(|state| state.description),
     })
 }
 
@@ -49,7 +58,7 @@ pub fn check_format(fs: &dyn FileSystem, dir: &Path) -> Result<(), WalError> {
             return Err(WalError::UnsupportedFormat { file, found });
         }
     }
-    match RepairState::read(fs, dir) {
+    match SalvageState::read(fs, dir) {
         Err(error @ WalError::UnsupportedFormat { .. }) => Err(error),
         _ => Ok(()),
     }

@@ -13,7 +13,7 @@
 //! ```text
 //! layout, items                      the on-disk format
 //! open ─► recovery ─► scan, replay   startup
-//!  └─► repair ─► salvage, repair_state   startup with a corrupted WAL
+//!  └─► salvage ─► salvage_scan, salvage_state   opening a corrupted WAL for unsafe recovery
 //! submit, rebase, remove_group ─► queue ─► writer ─► frame_builder ─► output ─► disk
 //!                                           ├─ prealloc             preallocated files
 //!                                           └─ rewrite              copies old records forward
@@ -39,11 +39,11 @@ mod read;
 mod rebase;
 mod recovery;
 mod remove_group;
-mod repair;
-mod repair_state;
 mod replay;
 mod rewrite;
 mod salvage;
+mod salvage_scan;
+mod salvage_state;
 mod scan;
 mod state;
 mod submit;
@@ -60,15 +60,16 @@ use parking_lot::Mutex;
 pub use error::WalError;
 pub use frame_locations::{FrameLocation, durable_frames};
 pub use inspect::{LogSummary, check_format, inspect_log};
+pub use open::RecoveredWal;
 pub use types::{
-    Base, Batch, Chunk, Damage, DurableGroup, GroupState, GroupStatus, HardState,
-    SYNC_BUCKET_MICROS, Vote, WalOptions, WalProgress, WalStatus,
+    Base, Batch, Chunk, DurableGroup, GroupState, GroupStatus, HardState, SYNC_BUCKET_MICROS, Vote,
+    WalOptions, WalProgress, WalStatus,
 };
 
 use crate::panics::catch_panic;
 use crate::sys::FileSystem;
 use prealloc::Preallocator;
-use repair_state::RepairFile;
+use salvage_state::SalvageState;
 use state::{SharedState, ShutdownMode, State};
 use writer::{StepOutcome, Writer};
 
@@ -83,7 +84,7 @@ pub struct Wal {
     /// their work.
     writer: Arc<Mutex<Writer>>,
     preallocator: Arc<Mutex<Preallocator>>,
-    repair_file: Mutex<RepairFile>,
+    salvage_state: Mutex<Option<SalvageState>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -95,15 +96,32 @@ impl Wal {
     /// becomes full or has space again. It runs on any thread with no lock held, and may call any
     /// method except `step` and `close`.
     ///
-    /// Errors: `Corrupted`, `UnsupportedFormat`, `InvalidOptions`, `Io`.
+    /// Errors: `Corrupted`, `Salvaged`, `UnsupportedFormat`, `InvalidOptions`, `Io`.
     pub fn open(
         fs: Arc<dyn FileSystem>,
         dir: &Path,
         options: WalOptions,
         notify: Arc<dyn Fn() + Send + Sync>,
     ) -> Result<(Self, Vec<GroupState>), WalError> {
-        let (shared, writer, preallocator, repair_file) =
-            open::open(fs.clone(), dir, options.clone(), notify)?;
+        options.validate()?;
+        let recovered = match &options.salvage_groups {
+            Some(groups) => RecoveredWal::salvaged(&*fs, dir, groups, options.salt)?,
+            None => RecoveredWal::intact(&*fs, dir)?,
+        };
+        Self::start(fs, dir, options, notify, recovered)
+    }
+
+    /// The second half of `open`, for a caller that verifies the WAL before it changes other files.
+    pub fn start(
+        fs: Arc<dyn FileSystem>,
+        dir: &Path,
+        options: WalOptions,
+        notify: Arc<dyn Fn() + Send + Sync>,
+        recovered: RecoveredWal,
+    ) -> Result<(Self, Vec<GroupState>), WalError> {
+        options.validate()?;
+        let (shared, writer, preallocator) =
+            open::start(fs.clone(), dir, options.clone(), notify, recovered.log)?;
         let groups = shared.state.lock().recovered_groups();
         let wal = Self {
             fs,
@@ -112,7 +130,7 @@ impl Wal {
             shared: Arc::new(shared),
             writer: Arc::new(Mutex::new(writer)),
             preallocator: Arc::new(Mutex::new(preallocator)),
-            repair_file: Mutex::new(repair_file),
+            salvage_state: Mutex::new(recovered.salvage_state),
             threads: Mutex::default(),
         };
         if wal.options.threads {
@@ -275,10 +293,13 @@ impl Wal {
         Ok(wal_seq)
     }
 
-    /// Like `set_repaired`, for a group that has been removed. A new group with the same id then
-    /// starts undamaged. Blocks. An `Io` error is not fatal for the WAL.
-    pub fn clear_removed_group_damage(&self, group_id: u32) -> Result<(), WalError> {
-        self.repair_file.lock().remove_group(group_id)
+    /// Keeps the next `open` of a salvaged WAL from restoring a group that has been removed. Blocks.
+    pub fn forget_salvaged_log(&self, group_id: u32) -> Result<(), WalError> {
+        let Some(state) = &mut *self.salvage_state.lock() else {
+            return Ok(());
+        };
+        state.groups.retain(|log| log.group != group_id);
+        state.write(&*self.fs, &self.dir)
     }
 
     /// Performs one unit of background work, such as writing and syncing one frame. Returns false
@@ -331,19 +352,6 @@ impl Wal {
             // If this fails, the next start adopts or deletes the file.
             let _ = self.fs.remove(&spare.path);
         }
-    }
-
-    /// Durably clears `GroupState::damage`, the mark of a group that lost data to corruption. Call
-    /// it once the group has again received every entry that it may have acknowledged. Blocks.
-    ///
-    /// After an `Io` error the group remains marked as damaged. The error is not fatal for the WAL.
-    pub fn set_repaired(&self, group_id: u32) -> Result<(), WalError> {
-        let mut repair_file = self.repair_file.lock();
-        repair_file.set_repaired(group_id)?;
-        if let Some(group) = self.shared.state.lock().groups.get_mut(&group_id) {
-            group.damage = None;
-        }
-        repair_file.remove_if_finished(self.shared.newest_segment())
     }
 
     /// Returns the durable sequence numbers and a few status fields. Does not allocate, so it can
@@ -451,10 +459,9 @@ impl Drop for Wal {
 pub mod internals {
     pub use super::items::{CheckpointedGroup, Item, Rebase, items};
     pub use super::layout::{segment_numbers, segment_path};
-    pub use super::repair::recover_or_repair;
-    pub use super::repair_state::{GroupRepairState, IntactRange, RepairState, Stage};
     pub use super::replay::Replayer;
-    pub use super::salvage::SalvageScan;
+    pub use super::salvage_scan::SalvageScan;
+    pub use super::salvage_state::{IntactRange, SalvageState, SalvagedLog, Stage};
     pub use super::scan::FrameScanner;
     pub use super::submit::parse as parse_submission;
     pub use crate::bytes::u32_at;

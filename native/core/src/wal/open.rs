@@ -7,40 +7,70 @@ use std::sync::Arc;
 use super::WalError;
 use super::layout::{file_number, segment_numbers, spare_path};
 use super::prealloc::{Preallocator, SPARES_MAX};
-use super::repair;
-use super::repair_state::RepairFile;
+use super::recovery::{Recovered, recover};
+use super::salvage::recover_or_salvage;
+use super::salvage_state::SalvageState;
 use super::state::{SharedState, Spare, State};
 use super::types::{PAGE_BYTES, WalOptions};
 use super::writer::Writer;
 use crate::sys::{FileSystem, OpenMode};
 
-/// Recovers the WAL and starts a new segment, because a file that a crash may have affected is
-/// never appended to. `notify` is called when writes become durable or fail; see `Wal::open`.
+/// A WAL whose frames have been read and verified, and that has no new segment yet.
+pub struct RecoveredWal {
+    pub(super) log: Recovered,
+    pub(super) salvage_state: Option<SalvageState>,
+}
+
+impl RecoveredWal {
+    /// Recovers a WAL that has lost nothing but a torn tail. Changes the contents of no file.
+    ///
+    /// Errors: `Corrupted`, `Salvaged`, `UnsupportedFormat`, `Io`.
+    pub fn intact(fs: &dyn FileSystem, dir: &Path) -> Result<Self, WalError> {
+        fs.create_dir(dir).map_err(WalError::io("create", dir))?;
+        if let Some(SalvageState { description, .. }) = SalvageState::read(fs, dir)? {
+            return Err(WalError::Salvaged { description });
+        }
+        Ok(Self {
+            log: recover(fs, dir, &list_segments(fs, dir)?, None, OpenMode::Write)?,
+            salvage_state: None,
+        })
+    }
+
+    /// Recovers a WAL, and salvages it if it is corrupted. `recover_or_salvage` has the details.
+    pub fn salvaged(
+        fs: &dyn FileSystem,
+        dir: &Path,
+        known_groups: &[u32],
+        salvage_id: u64,
+    ) -> Result<Self, WalError> {
+        fs.create_dir(dir).map_err(WalError::io("create", dir))?;
+        let (log, salvage_state) =
+            recover_or_salvage(fs, dir, || list_segments(fs, dir), known_groups, salvage_id)?;
+        Ok(Self { log, salvage_state })
+    }
+}
+
+fn list_segments(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<u64>, WalError> {
+    let names = fs.list(dir).map_err(WalError::io("list", dir))?;
+    Ok(segment_numbers(&names))
+}
+
+/// Starts a new segment, because a file that a crash may have affected is never appended to.
+/// `notify` is called when writes become durable or fail; see `Wal::open`.
 ///
 /// On a full disk the new segment is a small one, mainly for votes. If even that does not fit, the
 /// WAL opens anyway: reads work, and writes wait for space.
-pub fn open(
+pub fn start(
     fs: Arc<dyn FileSystem>,
     dir: &Path,
     options: WalOptions,
     notify: Arc<dyn Fn() + Send + Sync>,
-) -> Result<(SharedState, Writer, Preallocator, RepairFile), WalError> {
-    options.validate()?;
-    fs.create_dir(dir).map_err(WalError::io("create", dir))?;
-    let list_files = || fs.list(dir).map_err(WalError::io("list", dir));
-    let list_segments = || Ok(segment_numbers(&list_files()?));
-    // The random `salt` makes the names of the segments that a repair sets aside unique.
-    let (recovered, repair_state) = repair::recover_or_repair(
-        &*fs,
-        dir,
-        list_segments,
-        options.repair_groups.as_deref(),
-        options.salt,
-    )?;
+    recovered: Recovered,
+) -> Result<(SharedState, Writer, Preallocator), WalError> {
     let mut state = recovered.state;
     // Cache the space that all groups' Raft configurations take in a checkpoint.
     state.total_conf_item_bytes = state.sum_conf_item_bytes();
-    let file_names = list_files()?;
+    let file_names = fs.list(dir).map_err(WalError::io("list", dir))?;
     remove_obsolete_files(&*fs, dir, &file_names, &state)?;
     // Do not reuse a spare that is much larger than the WAL currently needs.
     let next_segment_bytes = state.next_segment_bytes(&options);
@@ -58,13 +88,7 @@ pub fn open(
     let segment_bytes = options.segment_bytes;
     let mut preallocator = Preallocator::new(fs.clone(), dir.into(), options, last_spare_number);
     begin_segment(&shared, &mut writer, &mut preallocator, segment_bytes)?;
-    let mut repair_file = RepairFile {
-        fs,
-        dir: dir.into(),
-        state: repair_state,
-    };
-    repair_file.remove_if_finished(shared.newest_segment())?;
-    Ok((shared, writer, preallocator, repair_file))
+    Ok((shared, writer, preallocator))
 }
 
 /// Deletes unfinished spares (`.tmp`), and segments (`.log`) that are older than all recovered

@@ -28,8 +28,8 @@ use super::layout::{
     FrameKind, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentHeaderError, segment_path,
 };
 use super::output::SegmentOutput;
-use super::repair_state::RepairState;
 use super::replay::{Replayer, oldest_segment_in};
+use super::salvage_state::SalvageState;
 use super::scan::FrameScanner;
 use super::state::{Segment, State, TrackedSegment};
 use super::writer::{ActiveSegment, Position};
@@ -52,19 +52,19 @@ struct SegmentFile {
     header: SegmentHeader,
 }
 
-/// Recovers from the given segments, which must be in ascending order. `repair_state` describes an
-/// earlier corruption (see `repair.rs`). While the newest segment is still the one in which the
-/// valid frames end, only those frames (`repair_state.intact`) are read. With `OpenMode::Read`,
+/// Recovers from the given segments, which must be in ascending order. `salvage_state` describes an
+/// earlier corruption (see `salvage.rs`). While the newest segment is still the one in which the
+/// valid frames end, only those frames (`salvage_state.intact`) are read. With `OpenMode::Read`,
 /// nothing is written or synced, so the result may not survive a power loss.
 pub fn recover(
     fs: &dyn FileSystem,
     dir: &Path,
     segment_numbers: &[u64],
-    repair_state: Option<&RepairState>,
+    salvage_state: Option<&SalvageState>,
     mode: OpenMode,
 ) -> Result<Recovered, WalError> {
     let Some(&last_segment) = segment_numbers.last() else {
-        return recover_without_segments(repair_state);
+        return recover_without_segments(salvage_state);
     };
     let mut replayer = Replayer::default();
     let newest = open_segment(fs, dir, last_segment, mode, &replayer)?;
@@ -73,9 +73,9 @@ pub fn recover(
         // The process may have died before the newest segment's rename was durable.
         fs.sync_dir(dir).map_err(WalError::io("sync", dir))?;
     }
-    let repair_state =
-        repair_state.filter(|state| state.last_intact_segment() == Some(last_segment));
-    let intact = repair_state.and_then(|repair_state| repair_state.intact);
+    let salvage_state =
+        salvage_state.filter(|state| state.last_intact_segment() == Some(last_segment));
+    let intact = salvage_state.and_then(|salvage_state| salvage_state.intact);
     let newest_contents = read_segment(&newest)?;
     let oldest = match intact {
         Some(intact) => intact.first_segment,
@@ -96,7 +96,7 @@ pub fn recover(
     if is_writable {
         resync_last_frame(newest, &newest_contents, end.last_frame_offset..end.offset)?;
     }
-    let mut state = finish_replay(replayer, &segment_files, repair_state)?;
+    let mut state = finish_replay(replayer, &segment_files, salvage_state)?;
     state.recovered_unused_bytes = newest.bytes - end.offset as u64;
     Ok(Recovered {
         active: Some(ActiveSegment {
@@ -116,10 +116,10 @@ pub fn recover(
     })
 }
 
-/// The WAL is new, or a repair has moved all of its files away.
-fn recover_without_segments(repair_state: Option<&RepairState>) -> Result<Recovered, WalError> {
+/// The WAL is new, or a salvage has moved all of its files away.
+fn recover_without_segments(salvage_state: Option<&SalvageState>) -> Result<Recovered, WalError> {
     Ok(Recovered {
-        state: finish_replay(Replayer::default(), &[], repair_state)?,
+        state: finish_replay(Replayer::default(), &[], salvage_state)?,
         active: None,
         position: Position {
             segment: 0,
@@ -133,13 +133,13 @@ fn recover_without_segments(repair_state: Option<&RepairState>) -> Result<Recove
 fn finish_replay(
     mut replayer: Replayer,
     segment_files: &[SegmentFile],
-    repair_state: Option<&RepairState>,
+    salvage_state: Option<&SalvageState>,
 ) -> Result<State, WalError> {
-    // A repair may have salvaged removals and bases that the intact frames lack. Apply them.
-    // `repair_items` is the encoding of these changes, to be written with the next checkpoint.
-    let repair_items = repair_state.map_or(Vec::new(), |repair_state| {
-        let mut items = replayer.apply_salvaged_removals(repair_state);
-        items.extend(replayer.apply_salvaged_bases(repair_state));
+    // A salvage may have found removals and bases that the intact frames lack. Apply them.
+    // `salvaged_items` is the encoding of these changes, to be written with the next checkpoint.
+    let salvaged_items = salvage_state.map_or(Vec::new(), |salvage_state| {
+        let mut items = replayer.apply_salvaged_removals(salvage_state);
+        items.extend(replayer.apply_salvaged_bases(salvage_state));
         items
     });
     let mut segments = BTreeMap::new();
@@ -151,7 +151,7 @@ fn finish_replay(
     Ok(State {
         groups: replayer.finish()?,
         segments,
-        repair_items,
+        salvaged_items,
         ..State::default()
     })
 }

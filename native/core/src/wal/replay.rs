@@ -10,7 +10,7 @@ use super::WalError;
 use super::group::{GroupLog, Location, RewrittenEntries, Slot};
 use super::items::{self, CheckpointedGroup, Item, Rebase, items};
 use super::layout::{FrameHeader, FrameKind, SegmentHeader};
-use super::repair_state::{GroupRepairState, RepairState};
+use super::salvage_state::{SalvageState, SalvagedLog};
 use super::scan::{FrameScanner, ScannedFrame};
 use super::state::SegmentContents;
 use super::types::Base;
@@ -288,12 +288,12 @@ impl Replayer {
     /// encoded items, to be written with the next checkpoint. The segments with the earlier entries
     /// of such a group may already be deleted.
     ///
-    /// `repair_state` lists every group that appears in a readable frame, unless its last
+    /// `salvage_state` lists every group that appears in a readable frame, unless its last
     /// appearance is a `RemoveGroup` item. So a replayed group that is not listed was removed. One
     /// that was created again is listed, and keeps its earlier log, marked as damaged.
-    pub fn apply_salvaged_removals(&mut self, repair_state: &RepairState) -> Vec<u8> {
+    pub fn apply_salvaged_removals(&mut self, salvage_state: &SalvageState) -> Vec<u8> {
         let mut removed: BTreeSet<u32> = self.groups.keys().copied().collect();
-        for listed in &repair_state.groups {
+        for listed in &salvage_state.groups {
             removed.remove(&listed.group);
         }
         let mut items = Vec::new();
@@ -304,13 +304,13 @@ impl Replayer {
         items
     }
 
-    /// Called after a corruption. `repair_state` has a compaction point for each group, possibly
+    /// Called after a corruption. `salvage_state` has a compaction point for each group, possibly
     /// salvaged from a checkpoint beyond the corruption. Makes each log start no earlier than that
     /// point. Returns the encoded `Base` items that describe these changes, to be written with the
     /// next checkpoint.
-    pub fn apply_salvaged_bases(&mut self, repair_state: &RepairState) -> Vec<u8> {
+    pub fn apply_salvaged_bases(&mut self, salvage_state: &SalvageState) -> Vec<u8> {
         let mut items = Vec::new();
-        for GroupRepairState { group, base, .. } in &repair_state.groups {
+        for SalvagedLog { group, base, .. } in &salvage_state.groups {
             let (index, term) = self.compacted.get(group).copied().unwrap_or_default();
             let is_newer = base.index > index;
             let base = match is_newer {

@@ -1,287 +1,325 @@
-//! The salvage scan. It reads the bytes after a corruption to find the highest index, term and vote
-//! that each group once stored. Salvaged entries never become part of the log.
+//! Opens a corrupted WAL with the frames that precede the corruption, for unsafe recovery.
 //!
-//! A group's result is *exact* if the scan cannot have missed anything that the group acknowledged.
-//! Otherwise it is only a lower bound.
+//! The *intact range* is the chain of valid frames before the corruption. The salvage scan
+//! (`salvage_scan.rs`) also reads the bytes after it, to find where each group's log starts. The
+//! affected segment files are *set aside*: kept under another name. `salvage_state.rs` records
+//! these results.
 //!
-//! SAFETY: `Damage::is_exact` is set only if the result covers every vote and entry that the group
-//! has acknowledged.
-//! Claim:   if `is_exact` is set, the term and vote are those of the last durable hard state, and
-//!          `highest_index` is at least the last durable index.
-//! Why:     every frame has a sequence number. A gap in these numbers, or a frame with unreadable
-//!          hard states, makes all groups inexact. A hard state in a later intact frame makes that
-//!          group's vote exact again, because terms never decrease. A later record does the same
-//!          for the group's last index. If only a record's payload is corrupted, the frame's items
-//!          can still be verified, because the frame's checksum (`commit_checksum`) covers the
-//!          records' checksums and not their bytes.
-//! Assumes: if an acknowledged frame is lost, a later frame or the next segment's header reveals
-//!          the gap in the sequence numbers.
-//! Tested:  tests/wal/repair.rs flips every bit of a small log.
+//! SAFETY: a salvaged WAL holds no invented state, and is never taken for an intact one.
+//! Claim:   (1) Each group's recovered log equals its log at some earlier time, minus the entries
+//!              that a later checkpoint marks as compacted. Entries from different times are never
+//!              mixed.
+//!          (2) Every later `open` fails or reports the damage, even after a crash during the
+//!              salvage.
+//!          (3) No byte of the WAL is destroyed.
+//! Why:     (1) Frames are read in order. The first invalid frame ends the logs of all groups,
+//!              because it may have held data of any group. Reading starts at the oldest segment
+//!              that the latest valid checkpoint still needs, even if that checkpoint lies after
+//!              the corruption, because older segments may already be deleted.
+//!          (2) The salvage state is durable before any segment is changed, and every step is
+//!              idempotent.
+//!          (3) Segments are renamed, not deleted. The segment in which the intact range ends stays
+//!              in use, and `writer.rs` later truncates it, so it is copied instead.
+//! Assumes: no new segment is created before the salvage reaches `Stage::SetAside`.
+//! Tested:  tests/wal/salvage.rs flips every bit of a small log and crashes at every operation of a
+//!          salvage, and compares the result with the log's history.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::io::IoSlice;
+use std::path::{Path, PathBuf};
 
-use super::items::{CheckpointedGroup, Item, Rebase, items};
-use super::layout::{
-    ALIGN_BYTES, END_MAGIC, FRAME_HEADER_BYTES, FRAME_OVERHEAD_BYTES, FrameHeader, FrameKind,
-    SegmentHeader, verified_items, verify_frame,
-};
-use super::types::{HardState, Vote};
-use crate::bytes::u32_at;
-use crate::record;
+use super::WalError;
+use super::items;
+use super::layout::{FrameHeader, FrameKind, SEGMENT_HEADER_BYTES, SegmentHeader, segment_path};
+use super::recovery::{Recovered, recover};
+use super::salvage_scan::{Checkpoint, SalvageScan};
+use super::salvage_state::{IntactRange, SalvageState, SalvagedLog, Stage, set_aside_path};
+use super::scan::FrameScanner;
+use super::types::Base;
+use crate::sys::{self, FileSystem, OpenMode};
 
-/// The highest values found for one group.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct SalvagedGroup {
-    pub term: u64,
-    pub vote: Vote,
-    pub last_index: u64,
-    pub last_time: u64,
-    /// The first key-value revision that the next entry may use.
-    pub next_revision: u64,
+/// The headers of a segment file that may be corrupted.
+struct SegmentInfo {
+    number: u64,
+    path: PathBuf,
+    length: u64,
+    /// `None` if the header is invalid or belongs to another segment.
+    header: Option<SegmentHeader>,
+    /// The header of the first frame, if it is a checkpoint of this segment.
+    first_frame: Option<FrameHeader>,
 }
 
-/// A set of groups that can also represent "all groups".
-#[derive(Default)]
-struct GroupSet {
-    all: bool,
-    groups: BTreeSet<u32>,
+impl SegmentInfo {
+    fn read(fs: &dyn FileSystem, dir: &Path, number: u64) -> Result<Self, WalError> {
+        let path = segment_path(dir, number);
+        let bytes = sys::read_file(fs, &path).map_err(WalError::io("read", &path))?;
+        let header = SegmentHeader::decode(&bytes).ok();
+        let first_frame = bytes
+            .get(SEGMENT_HEADER_BYTES..)
+            .and_then(FrameHeader::decode);
+        Ok(Self {
+            number,
+            path,
+            length: bytes.len() as u64,
+            header: header.filter(|header| header.segment == number),
+            first_frame: first_frame.filter(|first_frame| {
+                first_frame.segment == number && first_frame.kind == FrameKind::Checkpoint
+            }),
+        })
+    }
+
+    /// Reads the file. The contents are not cached, because the WAL may be larger than memory.
+    fn bytes(&self, fs: &dyn FileSystem) -> Result<Vec<u8>, WalError> {
+        sys::read_file(fs, &self.path).map_err(WalError::io("read", &self.path))
+    }
+
+    fn salt(&self) -> Option<u64> {
+        let header_salt = self.header.map(|header| header.salt);
+        header_salt.or(self.first_frame.map(|first_frame| first_frame.salt))
+    }
+
+    /// Returns true if the header is valid and the file has the length that the header states.
+    fn has_full_length(&self) -> bool {
+        self.header
+            .is_some_and(|header| header.segment_bytes == self.length)
+    }
 }
 
-impl GroupSet {
-    fn clear(&mut self) {
-        self.all = false;
-        self.groups.clear();
+/// Finds the intact range, salvages the remaining bytes, and returns the new salvage state.
+///
+/// `segment_numbers` lists all segments in ascending order. `previous_state` is the salvage state of
+/// an earlier corruption. `error` is the error with which recovery failed. `known_groups` are
+/// reported as damaged even if the scan finds no trace of them.
+fn plan(
+    fs: &dyn FileSystem,
+    dir: &Path,
+    segment_numbers: &[u64],
+    previous_state: Option<&SalvageState>,
+    error: &WalError,
+    known_groups: &[u32],
+    salvage_id: u64,
+) -> Result<SalvageState, WalError> {
+    let read_results = segment_numbers
+        .iter()
+        .map(|number| SegmentInfo::read(fs, dir, *number));
+    let segments = read_results.collect::<Result<Vec<SegmentInfo>, WalError>>()?;
+    let salts: BTreeSet<u64> = segments.iter().filter_map(SegmentInfo::salt).collect();
+    // Scan the whole WAL first. Its latest checkpoint names the oldest needed segment, where the
+    // intact range starts.
+    let mut full_scan = SalvageScan::new(/* sequence */ 0, salts.clone());
+    for segment in &segments {
+        full_scan.scan_segment(segment.number, &segment.bytes(fs)?, /* offset */ 0);
     }
+    let checkpoint = full_scan.latest_checkpoint.take().unwrap_or_default();
+    let intact = intact_range(fs, &segments, checkpoint.oldest_segment)?;
+    // Scan only the bytes after the intact range. This tells whether any frame was lost.
+    let last_intact = intact.map(|intact| intact.last_segment);
+    let next_sequence = intact.map_or(0, |intact| intact.next_sequence);
+    let affected = segments
+        .iter()
+        .filter(|segment| Some(segment.number) >= last_intact);
+    let mut damaged_scan = SalvageScan::new(next_sequence, salts);
+    for segment in affected.clone() {
+        let intact_part = intact.filter(|intact| intact.last_segment == segment.number);
+        let offset = intact_part.map_or(0, |intact| intact.end_offset as usize);
+        damaged_scan.scan_segment(segment.number, &segment.bytes(fs)?, offset);
+    }
+    let newest = segments.last();
+    let is_newest_complete = newest.is_some_and(SegmentInfo::has_full_length);
+    let reaches_newest_segment = newest.is_some_and(|newest| Some(newest.number) == last_intact);
+    if reaches_newest_segment && is_newest_complete && !damaged_scan.found_data_from(next_sequence)
+    {
+        // The intact range is the whole WAL, so recovery failed because the contents of valid
+        // frames are inconsistent. A salvage cannot fix that.
+        return Err(error.clone());
+    }
+    let previous = previous_state.map_or(&[][..], |previous_state| &previous_state.groups);
+    let mut groups: BTreeSet<u32> = full_scan.groups.keys().copied().collect();
+    groups.extend(full_scan.confs.keys());
+    groups.extend(previous.iter().map(|group| group.group));
+    groups.extend(known_groups);
+    let description = match previous_state {
+        None => error.to_string(),
+        Some(previous) => format!("{error}; before: {}", previous.description),
+    };
+    let log_of = |group| salvaged_log(group, &full_scan, &checkpoint);
+    Ok(SalvageState {
+        stage: Stage::Planned,
+        id: salvage_id,
+        description,
+        intact,
+        segments_to_set_aside: affected.map(|segment| segment.number).collect(),
+        groups: groups.into_iter().map(log_of).collect(),
+    })
+}
 
-    fn contains(&self, group: u32) -> bool {
-        self.all || self.groups.contains(&group)
+/// Returns the longest unbroken chain of valid frames that starts in `first_segment`, if any.
+fn intact_range(
+    fs: &dyn FileSystem,
+    segments: &[SegmentInfo],
+    first_segment: u64,
+) -> Result<Option<IntactRange>, WalError> {
+    let mut intact_range: Option<IntactRange> = None;
+    let mut remaining_segments = segments
+        .iter()
+        .filter(|segment| segment.number >= first_segment);
+    let mut expected_number = first_segment;
+    while let Some(segment) = remaining_segments.next() {
+        let Some(header) = segment.header else { break };
+        let start = (header.first_sequence, header.previous_checksum);
+        let continues_chain =
+            intact_range.is_none_or(|range| start == (range.next_sequence, range.last_checksum));
+        if segment.number != expected_number || !continues_chain {
+            break;
+        }
+        let next_segment = remaining_segments.clone().next();
+        let next_header = next_segment
+            .and_then(|next| next.header)
+            .filter(|next| next.segment == expected_number + 1);
+        let bytes = segment.bytes(fs)?;
+        let mut scanner = FrameScanner::new(&bytes, header);
+        // Advance over valid frames, up to a seal or the next segment's first sequence number.
+        while next_header.is_none_or(|next_header| scanner.sequence < next_header.first_sequence)
+            && scanner
+                .next_frame()
+                .is_some_and(|frame| frame.header.kind != FrameKind::Seal)
+        {}
+        // The segment has no valid frame.
+        if scanner.offset == SEGMENT_HEADER_BYTES {
+            break;
+        }
+        intact_range = Some(IntactRange {
+            first_segment,
+            last_segment: expected_number,
+            end_offset: scanner.offset as u64,
+            next_sequence: scanner.sequence,
+            last_checksum: scanner.previous_checksum,
+        });
+        if next_header.is_none_or(|next_header| scanner.sequence < next_header.first_sequence) {
+            break;
+        }
+        expected_number += 1;
+    }
+    Ok(intact_range)
+}
+
+/// Moves the segments after the intact range to their `.damaged` names, and copies the segment in
+/// which the range ends. Idempotent.
+fn set_aside_segments(
+    fs: &dyn FileSystem,
+    dir: &Path,
+    salvage_state: &mut SalvageState,
+) -> Result<(), WalError> {
+    if salvage_state.stage == Stage::SetAside {
+        return Ok(());
+    }
+    for &segment in &salvage_state.segments_to_set_aside {
+        let from = segment_path(dir, segment);
+        let to = set_aside_path(dir, segment, salvage_state.id);
+        if Some(segment) == salvage_state.last_intact_segment() {
+            copy_durably(fs, &from, &to)?;
+        } else {
+            sys::unless_missing(fs.rename(&from, &to)).map_err(WalError::io("rename", &from))?;
+        }
+    }
+    fs.sync_dir(dir).map_err(WalError::io("sync", dir))?;
+    salvage_state.stage = Stage::SetAside;
+    salvage_state.write(fs, dir)
+}
+
+/// Copies a file and syncs the copy. Replaces any partial copy left by a crash.
+fn copy_durably(fs: &dyn FileSystem, from: &Path, to: &Path) -> Result<(), WalError> {
+    let bytes = sys::read_file(fs, from).map_err(WalError::io("read", from))?;
+    sys::unless_missing(fs.remove(to)).map_err(WalError::io("remove", to))?;
+    let file = fs
+        .open(to, OpenMode::Create)
+        .map_err(WalError::io("create", to))?;
+    let result = sys::write_all_at(&*file, 0, &mut [IoSlice::new(&bytes)]);
+    result.map_err(WalError::io("write", to))?;
+    file.sync().map_err(WalError::io("sync", to))
+}
+
+/// Recovers the WAL, and returns the result with the salvage state, if any.
+///
+/// After a salvage, `known_groups` are reported as damaged, along with all groups found in the WAL.
+/// `salvage_id` makes the names of `.damaged` files unique.
+pub fn recover_or_salvage(
+    fs: &dyn FileSystem,
+    dir: &Path,
+    list_segments: impl Fn() -> Result<Vec<u64>, WalError>,
+    known_groups: &[u32],
+    salvage_id: u64,
+) -> Result<(Recovered, Option<SalvageState>), WalError> {
+    let mut salvage_state = SalvageState::read(fs, dir)?;
+    if let Some(salvage_state) = &mut salvage_state {
+        set_aside_segments(fs, dir, salvage_state)?;
+    }
+    let recover_with =
+        |state: Option<&SalvageState>| recover(fs, dir, &list_segments()?, state, OpenMode::Write);
+    let mut recovered = match recover_with(salvage_state.as_ref()) {
+        Err(error @ WalError::Corrupted { .. }) => {
+            let previous = salvage_state.as_ref();
+            let mut planned = plan(
+                fs,
+                dir,
+                &list_segments()?,
+                previous,
+                &error,
+                known_groups,
+                salvage_id,
+            )?;
+            planned.write(fs, dir)?;
+            set_aside_segments(fs, dir, &mut planned)?;
+            recover_with(Some(salvage_state.insert(planned)))?
+        }
+        result => result?,
+    };
+    if let Some(salvage_state) = &salvage_state {
+        apply_salvage_state(&mut recovered, salvage_state);
+    }
+    Ok((recovered, salvage_state))
+}
+
+/// Restores missing configurations, and marks all groups as damaged.
+fn apply_salvage_state(recovered: &mut Recovered, salvage_state: &SalvageState) {
+    let groups = &mut recovered.state.groups;
+    for log in &salvage_state.groups {
+        let group = groups.entry(log.group).or_default();
+        if let (None, Some((index, conf))) = (&group.persisted.conf, &log.conf) {
+            group.conf_item_bytes = items::conf_bytes(conf.len());
+            group.persisted.conf = Some((*index, conf.as_slice().into()));
+        }
+    }
+    for group in groups.values_mut() {
+        group.damage = Some(salvage_state.description.clone());
     }
 }
 
-/// The contents of a checkpoint.
-#[derive(Default)]
-pub struct Checkpoint {
-    pub oldest_segment: u64,
-    pub groups: BTreeMap<u32, CheckpointedGroup>,
-}
-
-pub struct SalvageScan {
-    pub groups: BTreeMap<u32, SalvagedGroup>,
-    pub latest_checkpoint: Option<Checkpoint>,
-    /// Configurations by group and index.
-    pub confs: BTreeMap<u32, BTreeMap<u64, Vec<u8>>>,
-    /// Groups whose salvaged term and vote are known to be the latest.
-    exact_votes: GroupSet,
-    /// Groups whose salvaged last index is known to cover all durable entries.
-    exact_indexes: GroupSet,
-    /// Sequence number of the next expected frame.
-    sequence: u64,
-    /// True if the last frame found was a seal, which means that another segment must follow.
-    ends_with_seal: bool,
-    /// The salts of the WAL's segments. A frame with any other salt is left over from before the
-    /// file was recycled.
-    salts: BTreeSet<u64>,
-}
-
-impl SalvageScan {
-    /// Starts a scan at frame `sequence`. All earlier frames are assumed to be intact.
-    pub fn new(sequence: u64, salts: BTreeSet<u64>) -> Self {
-        let all = || GroupSet {
-            all: true,
-            ..GroupSet::default()
-        };
-        Self {
-            groups: BTreeMap::new(),
-            latest_checkpoint: None,
-            confs: BTreeMap::new(),
-            exact_votes: all(),
-            exact_indexes: all(),
-            sequence,
-            ends_with_seal: false,
-            salts,
-        }
-    }
-
-    /// Returns true if the scan found a seal, or any trace of frame `sequence` or a later frame.
-    pub fn found_data_from(&self, sequence: u64) -> bool {
-        self.ends_with_seal || self.sequence > sequence
-    }
-
-    /// Returns true if the group cannot have acknowledged a vote or an entry that the scan missed.
-    pub fn is_exact(&self, group: u32) -> bool {
-        self.exact_votes.contains(group) && self.exact_indexes.contains(group)
-    }
-
-    /// Scans segment `number` from `offset`, skipping unreadable bytes. Segments must be scanned in
-    /// ascending order.
-    pub fn scan_segment(&mut self, number: u64, bytes: &[u8], offset: usize) {
-        if let Ok(header) = SegmentHeader::decode(bytes)
-            && header.segment == number
-        {
-            self.advance_to(header.first_sequence);
-        }
-        self.ends_with_seal = false;
-        // True while the position may be in the body of a corrupted frame. Records elsewhere may be
-        // left over from before the file was recycled, and are ignored.
-        let mut in_frame_body = true;
-        let mut position = offset;
-        while position + ALIGN_BYTES <= bytes.len() {
-            let rest = &bytes[position..];
-            position += match FrameHeader::decode(rest) {
-                Some(header) if header.segment == number && self.salts.contains(&header.salt) => {
-                    in_frame_body = true;
-                    self.scan_frame(rest, &header)
-                }
-                Some(_) => {
-                    in_frame_body = false;
-                    ALIGN_BYTES
-                }
-                // This is a frame's trailer: a checksum, followed by `END_MAGIC`.
-                None if u32_at(rest, 4) == END_MAGIC => {
-                    in_frame_body = false;
-                    ALIGN_BYTES
-                }
-                None if in_frame_body => self.scan_record(rest).unwrap_or(ALIGN_BYTES),
-                None => ALIGN_BYTES,
-            };
-        }
-    }
-
-    /// Ends the scan. `first_corrupted_sequence` is the sequence number of the first corrupted
-    /// frame. `is_newest_complete` is true if the newest segment has a valid header and its full
-    /// length.
-    ///
-    /// All groups become inexact if frames may be missing at the end of the WAL: the newest segment
-    /// is incomplete, the last seal has no segment after it, or no frame was found from the
-    /// corruption onward.
-    pub fn finish(&mut self, first_corrupted_sequence: u64, is_newest_complete: bool) {
-        if !is_newest_complete || self.ends_with_seal || self.sequence == first_corrupted_sequence {
-            self.exact_votes.clear();
-            self.exact_indexes.clear();
-        }
-    }
-
-    /// Records that frame `sequence` exists. If the scan missed earlier frames, all groups become
-    /// inexact.
-    fn advance_to(&mut self, sequence: u64) {
-        if sequence > self.sequence {
-            self.exact_votes.clear();
-            self.exact_indexes.clear();
-            self.sequence = sequence;
-        }
-    }
-
-    /// Scans a frame that has a valid header. Returns the number of bytes to advance by.
-    fn scan_frame(&mut self, bytes: &[u8], header: &FrameHeader) -> usize {
-        self.advance_to(header.sequence);
-        self.ends_with_seal = header.kind == FrameKind::Seal;
-        if self.ends_with_seal {
-            return FRAME_OVERHEAD_BYTES;
-        }
-        self.sequence = self.sequence.max(header.sequence + 1);
-        if let Some(range) = header.index_range {
-            let salvaged = self.groups.entry(range.group).or_default();
-            salvaged.last_index = salvaged.last_index.max(range.last);
-        }
-        if let Some(verified) = verify_frame(bytes, header) {
-            self.scan_items(header, verified.items);
-            if header.kind == FrameKind::Rewrite {
-                return header.frame_bytes(); // a `Rewrite` frame only has copies of older records
-            }
-            for view in
-                record::records_without_checksum_check(verified.records).map_while(Result::ok)
-            {
-                self.observe_record(&view.header());
-                self.exact_indexes.groups.insert(view.header().group);
-            }
-            return header.frame_bytes();
-        }
-        match verified_items(bytes, header) {
-            Some(item_bytes) => self.scan_items(header, item_bytes),
-            None if header.items_bytes > 0 => {
-                self.exact_votes.clear();
-                self.exact_indexes.clear(); // the lost items may have raised a last index
-            }
-            None => {}
-        }
-        // The body has records besides its items, but the header does not name a single group, so
-        // any group may have lost entries.
-        if header.body_bytes > header.items_bytes
-            && header.index_range.is_none()
-            && header.kind != FrameKind::Rewrite
-        {
-            self.exact_indexes.clear();
-        }
-        FRAME_HEADER_BYTES // the caller searches the body for intact records
-    }
-
-    fn scan_items(&mut self, header: &FrameHeader, bytes: &[u8]) {
-        let mut checkpoint = Checkpoint::default();
-        for item in items(bytes).flatten() {
-            match item {
-                Item::HardState { group, state } => self.observe_hard_state(group, state),
-                // One group's part of a checkpoint.
-                Item::Group { group, item } => {
-                    self.observe_hard_state(group, item.hard_state);
-                    self.observe_entry(group, item.last_index, item.last_time, item.next_revision);
-                    self.exact_indexes.groups.insert(group);
-                    checkpoint.groups.insert(group, item);
-                }
-                Item::Base(Rebase { group, base, .. }) => {
-                    self.observe_entry(group, base.index, base.time, base.next_revision);
-                }
-                Item::OldestSegment { segment } => checkpoint.oldest_segment = segment,
-                Item::RemoveGroup { group } => {
-                    self.groups.remove(&group);
-                    self.confs.remove(&group);
-                }
-                Item::Conf { group, index, conf } => {
-                    let confs = self.confs.entry(group).or_default();
-                    confs.insert(index, conf.to_vec());
-                }
-            }
-        }
-        if header.kind == FrameKind::Checkpoint {
-            self.latest_checkpoint = Some(checkpoint);
-        }
-    }
-
-    fn observe_hard_state(&mut self, group: u32, state: HardState) {
-        let salvaged = self.groups.entry(group).or_default();
-        if (state.term, state.vote) > (salvaged.term, salvaged.vote) {
-            (salvaged.term, salvaged.vote) = (state.term, state.vote);
-        }
-        self.exact_votes.groups.insert(group);
-    }
-
-    fn observe_entry(&mut self, group: u32, index: u64, time: u64, next_revision: u64) {
-        let salvaged = self.groups.entry(group).or_default();
-        salvaged.last_index = salvaged.last_index.max(index);
-        salvaged.last_time = salvaged.last_time.max(time);
-        salvaged.next_revision = salvaged.next_revision.max(next_revision);
-    }
-
-    fn observe_record(&mut self, header: &record::Header) {
-        self.observe_entry(
-            header.group,
-            header.index,
-            header.time,
-            header.next_revision(),
-        );
-    }
-
-    /// Scans a possible record in the body of a corrupted frame. Returns its length, or `None` if
-    /// no record starts here.
-    fn scan_record(&mut self, bytes: &[u8]) -> Option<usize> {
-        // `parse_trusted` ignores the checksum, so that the whole record is skipped even if its
-        // checksum is wrong. The payload is client data, which could imitate a record or a frame.
-        let unverified = record::parse_trusted(bytes).ok()?;
-        let Ok(view) = record::parse(bytes) else {
-            return Some(unverified.bytes().len());
-        };
-        // A record from a corrupted frame raises the last index, but later records of that frame
-        // may be lost, so the index does not become exact.
-        self.observe_record(&view.header());
-        Some(view.bytes().len())
+fn salvaged_log(group: u32, full_scan: &SalvageScan, checkpoint: &Checkpoint) -> SalvagedLog {
+    let salvaged = full_scan.groups.get(&group).copied().unwrap_or_default();
+    // The last compacted entry, after which the salvaged log starts. The checkpoint has only
+    // that entry's index and term. For the time and the next revision, use the highest values
+    // that the scan found, which are upper bounds.
+    let base = checkpoint
+        .groups
+        .get(&group)
+        .filter(|item| item.compacted_index > 0)
+        .map_or(Base::default(), |item| Base {
+            index: item.compacted_index,
+            term: item.compacted_term,
+            time: salvaged.last_time,
+            next_revision: salvaged.next_revision,
+        });
+    // Use the latest Raft configuration up to the compacted index, which is certainly
+    // committed. If there is none, use the oldest one found.
+    let confs = full_scan.confs.get(&group);
+    let conf = confs.and_then(|confs| {
+        let committed = confs.range(..=base.index).next_back();
+        committed.or_else(|| confs.iter().next())
+    });
+    SalvagedLog {
+        group,
+        base,
+        conf: conf.map(|(index, conf)| (*index, conf.clone())),
     }
 }

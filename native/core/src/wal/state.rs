@@ -142,10 +142,10 @@ pub struct State {
     pub failure: Option<WalError>,
     pub closing: Option<ShutdownMode>,
     /// Encoded items that are written at the start of the first checkpoint after a corruption.
-    /// Repair (`repair.rs`) can raise terms, votes and compacted indexes above those in the frames
+    /// A salvage (`salvage.rs`) can raise the compacted indexes above those in the frames
     /// before the corruption, and can remove groups. These items record the changes, so that
     /// recovery does not reject the checkpoint as contradicting those frames.
-    pub repair_items: Vec<u8>,
+    pub salvaged_items: Vec<u8>,
     /// True if `Wal::compact` was called since the writer last checked for segments to retire.
     pub retire_requested: bool,
     /// True once the writer thread has exited. The preallocator thread then exits too.
@@ -237,7 +237,7 @@ impl State {
             "total_conf_item_bytes must equal the sum over all groups"
         );
         let mut bytes = Vec::with_capacity(self.checkpoint_bytes());
-        bytes.extend_from_slice(&self.repair_items);
+        bytes.extend_from_slice(&self.salvaged_items);
         Item::OldestSegment { segment: oldest }.encode(&mut bytes);
         for (&group, group_log) in &self.groups {
             let item = group_log.checkpoint_item(compaction_points[&group]);
@@ -256,7 +256,10 @@ impl State {
     /// Returns an upper bound for the size of a checkpoint frame.
     pub fn checkpoint_bytes(&self) -> usize {
         let groups_bytes = self.groups.len() * items::GROUP_BYTES + self.total_conf_item_bytes;
-        FRAME_OVERHEAD_BYTES + self.repair_items.len() + items::OLDEST_SEGMENT_BYTES + groups_bytes
+        FRAME_OVERHEAD_BYTES
+            + self.salvaged_items.len()
+            + items::OLDEST_SEGMENT_BYTES
+            + groups_bytes
     }
 
     pub fn sum_conf_item_bytes(&self) -> usize {
@@ -465,10 +468,6 @@ impl SharedState {
         pending_since.store(0, Ordering::Relaxed);
         stats.record((self.clock_micros)().saturating_sub(start));
         result
-    }
-
-    pub fn newest_segment(&self) -> Option<u64> {
-        self.state.lock().segments.keys().next_back().copied()
     }
 
     pub fn progress(&self) -> WalProgress {

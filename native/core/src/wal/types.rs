@@ -43,11 +43,10 @@ pub struct WalOptions {
     /// A random value that must differ for each `open`. Frames carry it, so stale bytes in a reused
     /// segment file are never taken for valid frames.
     pub salt: u64,
-    /// Enables repair if it is set; otherwise a corrupted WAL fails to open. Pass the groups
-    /// that are known to exist on this node. Repair keeps the frames before the corruption. It
-    /// reports these groups as damaged, and also every group that it finds in the WAL. See
-    /// `repair.rs`.
-    pub repair_groups: Option<Vec<u32>>,
+    /// If set, a corrupted WAL opens with the frames before the corruption (`salvage.rs`). Pass the
+    /// groups that are known to exist on this node. They are reported as damaged, and so is every
+    /// group that is found in the WAL. If unset, a corrupted or salvaged WAL fails to open.
+    pub salvage_groups: Option<Vec<u32>>,
     /// A monotonic clock in microseconds. Used only for fsync statistics.
     pub clock_micros: Arc<dyn Fn() -> u64 + Send + Sync>,
 }
@@ -65,7 +64,7 @@ impl WalOptions {
             direct_io: false,
             busy_poll: Duration::ZERO,
             salt: 1,
-            repair_groups: None,
+            salvage_groups: None,
             clock_micros: Arc::new(|| 0),
         }
     }
@@ -126,23 +125,6 @@ pub struct Base {
     pub next_revision: u64,
 }
 
-/// An estimate of what a group has lost to corruption, based on the bytes that are still readable.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Damage {
-    /// A human-readable description of the location and kind of the corruption.
-    pub description: String,
-    /// The highest index found, before or after the corruption.
-    pub highest_index: u64,
-    /// The highest term found. The recovered hard state has at least this term.
-    pub highest_term: u64,
-    /// The vote in `highest_term`, if one was found.
-    pub highest_term_vote: Vote,
-    /// True if the group cannot have acknowledged an entry or cast a vote beyond these values,
-    /// because intact frames after the corruption confirm them. If false, the values are only lower
-    /// bounds.
-    pub is_exact: bool,
-}
-
 /// The recovered state of one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupState {
@@ -165,9 +147,8 @@ pub struct GroupState {
     pub conf: Option<(u64, Vec<u8>)>,
     /// (index, `ConfState`) of the configuration entries after `conf`, in ascending order.
     pub conf_records: Vec<(u64, Vec<u8>)>,
-    /// Set after a corruption, until `Wal::set_repaired` is called. The log may lack entries that
-    /// the replica has acknowledged.
-    pub damage: Option<Damage>,
+    /// The reason why the log may lack entries that the replica has acknowledged.
+    pub damage: Option<String>,
 }
 
 /// The state of a group as of the last completed fsync. Recovery after a crash finds this state or

@@ -596,7 +596,7 @@ fn publish_segment(shared: &SharedState, segment: Arc<Segment>, checkpoint: &Pla
         .segments
         .insert(segment.number, TrackedSegment::new(segment));
     state.retire_segments(checkpoint);
-    state.repair_items.clear(); // the checkpoint has made them durable
+    state.salvaged_items.clear(); // the checkpoint has made them durable
     drop(state);
     shared.wake_preallocator.notify_all();
     (shared.notify)();

@@ -6,7 +6,7 @@
 use std::fs;
 
 use eraft_core::engine::{Cause, ErrorCode, INCARNATIONS_FILE, Progress};
-use eraft_core::sys::{self, Fault};
+use eraft_core::sys;
 use eraft_core::wal::HardState;
 
 use crate::support::batches::GROUP;
@@ -108,15 +108,9 @@ fn a_node_on_a_full_disk_can_restart_and_vote_repeatedly() {
     }
 }
 
-/// *Repair mode* is for a node whose peers can resend lost entries. It includes tracking
-/// incarnations.
-fn dir_that_tracks_incarnations() -> DataDir {
-    DataDir::in_memory().in_repair_mode()
-}
-
 #[test]
 fn an_older_copy_of_the_directory_lacks_later_incarnations() {
-    let dir = dir_that_tracks_incarnations();
+    let dir = DataDir::in_memory();
     let incarnations_file = dir.join(INCARNATIONS_FILE);
     // Each start needs its own seed, or it would generate the same id.
     let engine = dir.with_random_seed(1).open();
@@ -140,57 +134,8 @@ fn an_older_copy_of_the_directory_lacks_later_incarnations() {
 /// incarnations file, without interpreting it.
 #[test]
 fn the_membership_record_survives_a_restart() {
-    let engine = dir_that_tracks_incarnations().open();
+    let engine = DataDir::in_memory().open();
     engine.set_membership_record(b"peer list").unwrap();
     engine.run_until_idle();
     assert_eq!(engine.restart().membership_record().unwrap(), b"peer list");
-}
-
-/// After a rollback, the log may lack entries that the node acknowledged. The node calls
-/// `set_repaired` once its peers have sent them again.
-#[test]
-fn a_suspected_rollback_marks_the_log_as_damaged_until_it_is_repaired() {
-    let mut engine = dir_that_tracks_incarnations().open();
-    engine.submit_entry(put("a", "1"));
-    engine.set_rollback_suspected("it is an old copy").unwrap();
-    engine.run_until_idle();
-
-    let engine = engine.restart_after_power_loss(/* seed */ 1);
-    let damage = engine.recovered_state().log.damage.clone().unwrap();
-    assert_eq!(damage.description, "it is an old copy");
-    assert!(!damage.is_exact, "the number of lost entries is unknown");
-
-    engine.set_repaired(GROUP).unwrap();
-    assert_eq!(engine.restart().recovered_state().log.damage, None);
-}
-
-/// The three calls in the loop update the incarnations file, some of them on a background thread.
-#[test]
-fn concurrent_updates_of_the_incarnations_file_succeed() {
-    let engine = DataDir::on_real_disk()
-        .in_repair_mode()
-        .with_threads()
-        .open();
-    for round in 0..50 {
-        engine.set_membership_record(&[round; 100]).unwrap();
-        engine.set_rollback_suspected("for this test").unwrap();
-        engine.set_repaired(GROUP).unwrap();
-    }
-}
-
-#[test]
-fn recording_a_suspected_rollback_is_retried_after_a_failed_write() {
-    const AFTER_THE_RETRY_DELAY_MS: u64 = 10_000;
-    for fault in [Fault::Full, Fault::Error] {
-        let mut engine = dir_that_tracks_incarnations().open();
-        engine.append_durably(put("a", "1"));
-        // Only the next file operation fails, so the retry succeeds.
-        engine.dir.fail_nth_file_operation_from_now(1, fault);
-        engine.set_rollback_suspected("it is an old copy").unwrap();
-        engine.run_until_idle();
-        engine.set_clock_ms_and_run(AFTER_THE_RETRY_DELAY_MS);
-
-        let engine = engine.restart_after_power_loss(/* seed */ 1);
-        assert!(engine.recovered_state().log.damage.is_some(), "{fault:?}");
-    }
 }

@@ -101,31 +101,22 @@ fn a_corrupted_log_restarts_at_the_revision_and_time_of_the_snapshot() {
         follower.cut_power(seed);
         dir.corrupt_wal(seed).unwrap().unwrap();
 
-        // In repair mode, the engine truncates a corrupted log instead of refusing to open it.
-        let follower = dir.in_repair_mode().open();
-        let GroupRecovery {
-            log,
-            applied,
-            // True if the corruption hit so early that the truncated log ended before the snapshot.
-            store_ahead: log_ended_before_snapshot,
-            ..
-        } = follower.recovered_state();
+        // In salvage mode, the engine truncates a corrupted log instead of refusing to open it.
+        let follower = dir.in_salvage_mode().open();
+        let GroupRecovery { log, applied, .. } = follower.recovered_state();
         assert!(log.damage.is_some());
         assert_eq!(applied.index, LEADER_LAST_INDEX);
         assert_eq!(applied.revision, LEADER_LAST_INDEX);
         assert_eq!(log.next_revision, log.last_index + 1);
         // The remaining checks are for the seeds that cut the log exactly at the snapshot.
-        if log.last_index > LEADER_LAST_INDEX || *log_ended_before_snapshot {
+        if log.last_index > LEADER_LAST_INDEX {
             continue;
         }
         logs_truncated_to_the_snapshot += 1;
         assert_eq!(log.last_time, snapshot_time);
 
-        // Clears `log.damage`, as a node does once its peers have resent the lost entries.
-        follower.set_repaired(GROUP).unwrap();
         follower.close();
-        let log = dir.open().recovered_state().log.clone();
-        assert_eq!(log.damage, None);
+        let log = dir.in_salvage_mode().open().recovered_state().log.clone();
         assert_eq!(log.last_index, LEADER_LAST_INDEX);
         assert_eq!(log.last_time, snapshot_time);
         assert_eq!(log.next_revision, LEADER_LAST_INDEX + 1);

@@ -14,7 +14,10 @@ use crate::support::test_engine::{TestEngine, put};
 const REPETITIONS: usize = 10;
 
 fn engine_with_one_entry() -> TestEngine {
-    let mut engine = DataDir::in_memory().with_threads().in_repair_mode().open();
+    let mut engine = DataDir::in_memory()
+        .with_threads()
+        .with_store_rebuild()
+        .open();
     engine.append_and_apply(put("key", "value"));
     engine
 }
@@ -42,16 +45,5 @@ fn the_groups_of_an_undamaged_store_that_is_discarded_stay_missing() {
         });
         let damage: Value = serde_json::from_str(&engine.damage_json().unwrap()).unwrap();
         assert_eq!(damage["missing"], json!([GROUP]));
-    }
-}
-
-#[test]
-fn a_rollback_that_is_suspected_just_before_closing_is_remembered() {
-    for _ in 0..REPETITIONS {
-        let engine = engine_with_one_entry();
-        engine
-            .set_rollback_suspected("a peer knows a later start")
-            .unwrap();
-        assert!(engine.restart().recovered_state().log.damage.is_some());
     }
 }

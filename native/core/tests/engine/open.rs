@@ -5,18 +5,17 @@
 //! The identity file has the node id, the directory id and the bootstrap id. It also has a mark
 //! that a node sets before its first vote. From then on, a missing WAL means that data was lost.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use eraft_core::engine::{Cause, Engine, ErrorCode, IDENTITY_FILE, SavedUsers};
 use eraft_core::store::internals::{CHANGE_LOG_FAMILY, FORMAT_VERSION};
 use eraft_core::wal::layout::SEGMENT_HEADER_BYTES;
 
 use crate::support::batches::GROUP;
-use crate::support::data_dirs::DataDir;
+use crate::support::data_dirs::{DataDir, file_checksums};
 use crate::support::engines::{assert_error, error_code};
 use crate::support::test_engine::{TestEngine, key, put, value};
 
@@ -191,13 +190,13 @@ fn replace_dir(target: &Path, replacement: &Path) {
 fn a_missing_or_empty_wal_is_rejected() {
     let dir = closed_dir_with_ten_entries();
     fs::rename(dir.join("log"), dir.join("original log")).unwrap();
-    assert_error(&dir.open_error(), ErrorCode::DataDamaged, Cause::LogMissing);
+    assert_error(&dir.open_error(), ErrorCode::LogLost, Cause::LogMissing);
 
     // The store has data of a Raft group that this empty WAL does not know.
     fs::rename(closed_dir_without_entries().join("log"), dir.join("log")).unwrap();
     assert_error(
         &dir.open_error(),
-        ErrorCode::DataDamaged,
+        ErrorCode::LogLost,
         Cause::GroupMissingFromLog,
     );
 
@@ -223,7 +222,7 @@ fn a_wal_older_than_the_store_is_rejected() {
         flushed_index: 11,
         last_index: 10,
     };
-    assert_error(&dir.open_error(), ErrorCode::DataDamaged, cause);
+    assert_error(&dir.open_error(), ErrorCode::LogLost, cause);
 }
 
 /// When RocksDB opens, it deletes the SST files that its manifest does not list. They may be the
@@ -232,7 +231,7 @@ fn a_wal_older_than_the_store_is_rejected() {
 #[test]
 fn a_table_that_the_manifest_does_not_list_is_kept_only_if_the_log_is_corrupt() {
     for is_corrupt in [false, true] {
-        let dir = closed_dir_with_ten_entries().in_repair_mode();
+        let dir = closed_dir_with_ten_entries().in_salvage_mode();
         fs::write(dir.join("store/000002.sst"), "an unlisted table").unwrap();
         if is_corrupt {
             let segment = dir.join("log/0000000000000001.log");
@@ -365,19 +364,6 @@ fn an_engine_is_found_by_its_token_while_it_has_a_handle() {
     assert!(Engine::find(token).is_none());
 }
 
-fn file_checksums(dir: &Path) -> BTreeMap<PathBuf, u32> {
-    let mut checksums = BTreeMap::new();
-    for path in dir.read_dir().unwrap().map(|entry| entry.unwrap().path()) {
-        if path.is_dir() {
-            checksums.extend(file_checksums(&path));
-        } else {
-            let checksum = crc32c::crc32c(&fs::read(&path).unwrap());
-            checksums.insert(path, checksum);
-        }
-    }
-    checksums
-}
-
 /// Gives an empty store another format version, and `families` besides the default one.
 fn forge_store_format(path: &Path, version: u32, families: &[&str]) {
     let options = rocksdb::Options::default();
@@ -404,7 +390,7 @@ fn a_store_of_another_format_is_refused_without_changing_any_data() {
         (FORMAT_VERSION + 1, &[CHANGE_LOG_FAMILY]),
         (FORMAT_VERSION + 1, &[CHANGE_LOG_FAMILY, "unknown"]),
     ] {
-        let dir = closed_dir_without_entries().in_repair_mode();
+        let dir = closed_dir_without_entries().with_store_rebuild();
         forge_store_format(&dir.join("store"), version, families);
         let before = file_checksums(dir.path());
         assert_eq!(dir.open_error().code, ErrorCode::DataVersion);
@@ -414,7 +400,7 @@ fn a_store_of_another_format_is_refused_without_changing_any_data() {
 
 #[test]
 fn a_wal_of_another_format_is_refused_without_changing_any_file() {
-    let dir = closed_dir_without_entries().in_repair_mode();
+    let dir = closed_dir_without_entries().with_store_rebuild();
     let mut files = file_checksums(&dir.join("log")).into_keys();
     let path = files
         .find(|path| path.extension() == Some("log".as_ref()))

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use eraft_core::engine::{EngineError, ErrorCode, Incarnations};
+use eraft_core::engine::{EngineError, ErrorCode};
 use eraft_core::sys::Fault;
 use eraft_core::wal::HardState;
 
@@ -288,91 +288,5 @@ fn a_removal_that_waited_for_disk_space_does_not_leave_the_disk_reported_as_full
         engine.await_response(removal).unwrap();
         assert!(only_tombstone_remains(&engine));
         assert!(!engine.poll().disk_full);
-    }
-}
-
-fn engine_that_tracks_incarnations() -> TestEngine {
-    let dir = DataDir::in_memory_with_small_buffers().in_repair_mode();
-    let engine = dir.open();
-    finish_scenario(&mut SplitScenario::without_flushes(), &engine);
-    engine
-}
-
-fn suspected_engine() -> TestEngine {
-    let engine = engine_that_tracks_incarnations();
-    engine.set_rollback_suspected("it is an old copy").unwrap();
-    engine.run_until_idle();
-    engine
-}
-
-/// If so, a restart would discard the group's next replica on this node.
-fn is_removed_group_suspected_on_disk(dir: &DataDir) -> bool {
-    let incarnations = Incarnations::read(&*dir.file_system(), dir.path()).unwrap();
-    incarnations.suspicion_of(REMOVED_GROUP).is_some()
-}
-
-#[test]
-fn the_removal_of_a_replica_that_may_have_been_rolled_back_waits_for_disk_space() {
-    let engine = suspected_engine();
-    let count = engine
-        .dir
-        .count_file_operations(|| remove(&engine).unwrap());
-
-    // The last file operation belongs to the write that clears the suspicion.
-    let engine = suspected_engine();
-    engine
-        .dir
-        .fail_nth_file_operation_from_now(count, Fault::Full);
-    remove(&engine).unwrap();
-    assert!(!engine.has_failed() && only_tombstone_remains(&engine));
-}
-
-#[test]
-fn a_rollback_that_is_detected_at_any_step_of_a_removal_does_not_outlast_it() {
-    for steps in 0.. {
-        let engine = engine_that_tracks_incarnations();
-        let removal = start_removal(&engine);
-        engine.run_steps(steps);
-        let was_complete = engine.has_response();
-        engine.set_rollback_suspected("it is an old copy").unwrap();
-        engine.await_response(removal).unwrap();
-        engine.run_until_idle();
-        assert!(
-            !is_removed_group_suspected_on_disk(&engine.dir),
-            "step {steps}"
-        );
-        if was_complete {
-            break;
-        }
-    }
-}
-
-#[test]
-fn a_start_that_completes_a_removal_clears_its_suspicion_once_the_disk_has_space() {
-    let dir_with_interrupted_removal = || {
-        let engine = suspected_engine();
-        for group in OTHER_GROUPS {
-            engine.set_repaired(group).unwrap();
-        }
-        start_removal(&engine);
-        while is_replica_in_rocksdb(&engine) {
-            engine.step().unwrap();
-        }
-        engine.cut_power(/* seed */ 1);
-        assert!(is_removed_group_suspected_on_disk(&engine.dir));
-        engine.dir.clone()
-    };
-    let dir = dir_with_interrupted_removal();
-    let operation_count = dir.count_file_operations(|| drop(dir.open()));
-
-    for operation in 1..=operation_count {
-        let dir = dir_with_interrupted_removal();
-        dir.fail_nth_file_operation_from_now(operation, Fault::Full);
-        let engine = dir.try_open().unwrap_or_else(|_| dir.open());
-        engine.run_until_idle();
-        assert!(
-            !is_removed_group_suspected_on_disk(&dir),
-            "operation {operation}"
-        );
     }
 }

@@ -250,7 +250,7 @@ fn engines_with_damaged_log_ahead_of_store(group: u32) -> Vec<TestEngine> {
         dir.forge_log_that_starts_after(COMPACTED_INDEX, group);
         dir.forge_log_that_starts_after(COMPACTED_INDEX, group);
         dir.corrupt_wal(seed).unwrap();
-        dir.in_repair_mode().open()
+        dir.in_salvage_mode().open()
     };
     let is_ahead = |engine: &TestEngine| engine.compacted_index(group) == Ok(COMPACTED_INDEX);
     let engines: Vec<_> = (1..=8).map(open_corrupted).filter(is_ahead).collect();

@@ -4,6 +4,7 @@
 //! Only an in-memory disk can inject faults or be copied. It has two separate parts: the *store*
 //! part for RocksDB, and the *file system* for the WAL and everything else.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -122,14 +123,15 @@ impl DataDir {
         })
     }
 
-    /// Sets the two options of a node whose peers can resend entries that it has lost.
-    pub fn in_repair_mode(&self) -> DataDir {
-        self.with_options(|options| {
-            // Open the directory even if its WAL or store is corrupted.
-            options.repair = true;
-            // Record each start, so that peers can detect a rollback to an older copy.
-            options.track_incarnations = true;
-        })
+    /// Sets the option of a node whose peers can rebuild its store.
+    pub fn with_store_rebuild(&self) -> DataDir {
+        self.with_options(|options| options.rebuild_store = true)
+    }
+
+    /// Sets the options of unsafe recovery, which accept a corrupted WAL or store.
+    pub fn in_salvage_mode(&self) -> DataDir {
+        self.with_store_rebuild()
+            .with_options(|options| options.salvage_log = true)
     }
 
     pub fn try_open(&self) -> Result<TestEngine, EngineError> {
@@ -253,7 +255,7 @@ impl DataDir {
             direct_io: false,
             busy_poll: std::time::Duration::ZERO,
             salt: 99,
-            repair_groups: None,
+            salvage_groups: None,
             clock_micros: Arc::new(|| 0),
         };
         let on_progress = Arc::new(|| ());
@@ -275,4 +277,18 @@ impl DataDir {
     pub fn copy_to(&self, target: &DataDir) -> Result<(), EngineError> {
         engine::copy_memory_disk(self.disk_name(), target.disk_name())
     }
+}
+
+/// Returns a checksum of each file in a directory on a real disk, and in its subdirectories.
+pub fn file_checksums(dir: &Path) -> BTreeMap<PathBuf, u32> {
+    let mut checksums = BTreeMap::new();
+    for path in dir.read_dir().unwrap().map(|entry| entry.unwrap().path()) {
+        if path.is_dir() {
+            checksums.extend(file_checksums(&path));
+        } else {
+            let checksum = crc32c::crc32c(&std::fs::read(&path).unwrap());
+            checksums.insert(path, checksum);
+        }
+    }
+    checksums
 }

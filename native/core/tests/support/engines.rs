@@ -30,9 +30,8 @@ pub fn default_options(dir: &Path, memory_disk: Option<&str>) -> Options {
         must_exist: false,
         // If true, the engine records an id for each start. Peers can then detect that the
         // directory was replaced by an older copy.
-        track_incarnations: false,
-        // If true, a directory with a corrupted WAL or store is opened, for peers to repair.
-        repair: false,
+        rebuild_store: false,
+        salvage_log: false,
         // The size of one WAL file.
         segment_bytes: 64 * 1024,
         // The size of the WAL's cache of recent entries.

@@ -1,8 +1,7 @@
-//! Checks the repair of a corrupted WAL against the states that the WAL went through.
+//! Checks the salvage of a corrupted WAL against the states that the WAL went through.
 //!
-//! In *repair mode*, a corrupted WAL opens with the data before the corruption. Each Raft group
-//! then has a *damage report*, which says what it may have lost, until `set_repaired` is called for
-//! it.
+//! In *salvage mode*, a corrupted WAL opens with the data before the corruption, and reports each
+//! Raft group as damaged.
 //!
 //! The `context` arguments label failures.
 
@@ -21,53 +20,41 @@ pub fn normal_mode() -> WalOptions {
     options_with_small_segments()
 }
 
-pub fn repair_mode() -> WalOptions {
+pub fn salvage_mode() -> WalOptions {
     WalOptions {
-        repair_groups: Some(ALL_GROUPS.to_vec()),
+        salvage_groups: Some(ALL_GROUPS.to_vec()),
         ..options_with_small_segments()
     }
 }
 
-/// What a corruption has cost the WAL.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Loss {
-    Nothing,
-    /// Intact frames after the corruption show each group's last index and latest vote.
-    KnownExtent,
-    /// The groups may have had later entries or votes than any that are still readable.
-    UnknownExtent,
-}
-
-/// The number of bit flips that caused each kind of `Loss`.
+/// The numbers of bit flips that have lost data, and that have not.
 #[derive(Debug, Default)]
 pub struct LossCounts {
     pub no_loss: u32,
-    pub loss_of_known_extent: u32,
-    pub loss_of_unknown_extent: u32,
+    pub loss: u32,
 }
 
 /// Flips one bit in each byte of each segment, each time on a new copy of the disk.
-pub fn assert_each_bit_flip_is_repairable(history: &WalHistory) -> LossCounts {
+pub fn assert_each_bit_flip_is_salvageable(history: &WalHistory) -> LossCounts {
     let mut counts = LossCounts::default();
     history.for_each_bit_flip(|corrupted, context| {
-        match assert_repairable(history, corrupted, context) {
-            Loss::Nothing => counts.no_loss += 1,
-            Loss::KnownExtent => counts.loss_of_known_extent += 1,
-            Loss::UnknownExtent => counts.loss_of_unknown_extent += 1,
+        match assert_salvageable(history, corrupted, context) {
+            false => counts.no_loss += 1,
+            true => counts.loss += 1,
         }
     });
     counts
 }
 
 /// Asserts that opening the WAL in normal mode either recovers everything, or fails without
-/// changing any file. If it fails, checks the WAL after opening it in repair mode, after a power
-/// loss, and after `set_repaired`. The repair must yield logs that the WAL once had, and destroy no
-/// segment file.
-pub fn assert_repairable(
+/// changing any file. If it fails, checks the WAL after opening it in salvage mode, and after a
+/// power loss. The salvage must yield logs that the WAL once had, and destroy no segment file.
+/// Returns true if data was lost.
+pub fn assert_salvageable(
     history: &WalHistory,
     corrupted: &MemoryFileSystem,
     context: &str,
-) -> Loss {
+) -> bool {
     let files_before = wal_files(corrupted);
     // Works on a complete copy, because the checks below need `corrupted` unchanged.
     let disk = corrupted.copy_with_all_writes_synced();
@@ -80,62 +67,45 @@ pub fn assert_repairable(
             assert!(has_no_damage, "{context}");
             wal.compare_recovered_state_with(history.latest())
                 .expect(context);
-            return Loss::Nothing;
+            return false;
         }
         Err(WalError::Corrupted { .. }) => assert!(wal_files(&disk) == files_before, "{context}"),
         Err(error) => panic!("{context}: {error}"),
     }
 
-    let wal = TestWal::open(&disk, repair_mode()).expect(context);
-    let loss = assert_recovered_a_past_state(history, corrupted, &wal, context);
+    let wal = TestWal::open(&disk, salvage_mode()).expect(context);
+    assert_recovered_a_past_state(history, corrupted, &wal, context);
     assert_segments_preserved(&files_before, &disk, context);
 
-    // Repair mode has renamed the corrupted segments, so the WAL now opens in normal mode too.
-    let reopened = TestWal::open(&disk.after_power_loss(), normal_mode()).expect(context);
+    let disk = disk.after_power_loss();
+    assert_refused_in_normal_mode(&disk, context);
+    let reopened = TestWal::open(&disk, salvage_mode()).expect(context);
     assert_eq!(reopened.recovered_groups, wal.recovered_groups, "{context}");
-    assert_repair_can_finish(&reopened, context);
-    loss
+    true
 }
 
-/// Clears all damage reports, appends to group 1, and checks that a power loss undoes neither.
-fn assert_repair_can_finish(wal: &TestWal, context: &str) {
-    for group in ALL_GROUPS {
-        wal.set_repaired(group).unwrap();
-    }
-    let last = wal.recovered(GROUP_1).last_index;
-    let newer_than_any_term = 20;
-    let new_entries = entries(GROUP_1, last + 1..=last + 3).term(newer_than_any_term);
-    wal.write_durably(new_entries);
-
-    let disk = wal.disk.after_power_loss_with_seed(/* arbitrary */ 2);
-    let damage_report_file = Path::new(WAL_DIR).join("damage");
-    assert!(!disk.paths().contains(&damage_report_file), "{context}");
-    let repaired = TestWal::open(&disk, normal_mode()).expect(context);
-    repaired.assert_contains(new_entries);
-    assert_eq!(repaired.recovered(GROUP_1).damage, None, "{context}");
-    let other_groups = |states: &[GroupState]| -> Vec<GroupState> {
-        states
-            .iter()
-            .filter(|state| state.group != GROUP_1)
-            .cloned()
-            .collect()
-    };
-    let expected = other_groups(&ignoring_damage_reports(&wal.recovered_groups));
-    assert_eq!(
-        other_groups(&repaired.recovered_groups),
-        expected,
-        "{context}"
+/// Asserts that a corrupted or salvaged WAL fails to open, and that no file changes.
+pub fn assert_refused_in_normal_mode(disk: &MemoryFileSystem, context: &str) {
+    let files_before = wal_files(disk);
+    let error = TestWal::open(disk, normal_mode()).err();
+    assert!(
+        matches!(
+            error,
+            Some(WalError::Corrupted { .. } | WalError::Salvaged { .. })
+        ),
+        "{context}: {error:?}"
     );
+    assert!(wal_files(disk) == files_before, "{context}");
 }
 
-/// Asserts that the logs in `wal` match one state of `history`, and that its damage reports are
-/// correct. `wal` was opened in repair mode on a copy of `corrupted`.
+/// Asserts that the logs in `wal` match one state of `history`, and that they are marked as
+/// damaged. `wal` was opened in salvage mode on a copy of `corrupted`.
 pub fn assert_recovered_a_past_state(
     history: &WalHistory,
     corrupted: &MemoryFileSystem,
     wal: &TestWal,
     context: &str,
-) -> Loss {
+) {
     let intact_entries = entries_before_corruption(corrupted);
     let recovered = &wal.recovered_groups;
     let past_state = history.states.iter().find(|candidate| {
@@ -154,19 +124,17 @@ pub fn assert_recovered_a_past_state(
                 && past_group.compare_entries(wal, log).is_ok()
         })
     });
-    let past_state =
-        past_state.unwrap_or_else(|| panic!("{context}: no past state is {recovered:?}"));
-    let losses = ALL_GROUPS
-        .map(|group| check_damage_report(history, past_state, wal.recovered(group), context));
-    if losses.contains(&Loss::UnknownExtent) {
-        Loss::UnknownExtent
-    } else {
-        Loss::KnownExtent
+    assert!(
+        past_state.is_some(),
+        "{context}: no past state is {recovered:?}"
+    );
+    for group in ALL_GROUPS {
+        assert!(wal.recovered(group).damage.is_some(), "{context}");
     }
 }
 
 /// True if `recovered` is empty because the WAL has since deleted segments that held entries of
-/// `past_group`. Repair mode cannot bring those entries back.
+/// `past_group`. A salvage cannot bring those entries back.
 fn was_emptied_by_segment_deletion(
     history: &WalHistory,
     intact_entries: &BTreeSet<Vec<u8>>,
@@ -190,49 +158,6 @@ fn was_emptied_by_segment_deletion(
                     .any(|entry| !intact_entries.contains(&entry[..]))
         }
     }
-}
-
-/// A damage report has the highest index and term in any readable frame, even one beyond the
-/// corruption, and the vote in that term. Asserts that these are no older than the recovered
-/// `past_state`, and no newer than anything that was written.
-fn check_damage_report(
-    history: &WalHistory,
-    past_state: &WalModel,
-    recovered: &GroupState,
-    context: &str,
-) -> Loss {
-    let group = recovered.group;
-    let report = recovered.damage.as_ref().expect(context);
-    let context = format!("{context}: group {group}, {report:?}");
-
-    let vote = term_and_vote(recovered.hard_state);
-    let past_vote = term_and_vote(past_state.group(group).hard_state);
-    let latest_vote = term_and_vote(history.latest().group(group).hard_state);
-    assert!(past_vote <= vote && vote <= latest_vote, "{context}");
-    assert_eq!(
-        vote,
-        (report.highest_term, report.highest_term_vote),
-        "{context}"
-    );
-
-    let last_indexes = history.states.iter().map(|model| model.last_index(group));
-    let possible_indexes = recovered.last_index..=last_indexes.max().unwrap();
-    assert!(
-        possible_indexes.contains(&report.highest_index),
-        "{context}"
-    );
-
-    let is_extent_known = report.is_exact;
-    if !is_extent_known {
-        return Loss::UnknownExtent;
-    }
-    assert_eq!(vote, latest_vote, "{context}");
-    // The reported index can be higher, if a suffix of the log was replaced by a shorter one.
-    assert!(
-        report.highest_index >= history.latest().last_index(group),
-        "{context}"
-    );
-    Loss::KnownExtent
 }
 
 /// Returns the encoded entries of the frames that are known to be durable: all frames before the
@@ -271,10 +196,4 @@ pub fn assert_segments_preserved(
         let bytes_after = files_after.get(renamed_path.unwrap_or(path));
         assert!(bytes_after == Some(bytes), "{context}: {}", path.display());
     }
-}
-
-pub fn ignoring_damage_reports(states: &[GroupState]) -> Vec<GroupState> {
-    let mut states = states.to_vec();
-    states.iter_mut().for_each(|state| state.damage = None);
-    states
 }

@@ -48,7 +48,7 @@ impl RecordingWal {
 
     pub fn write(&mut self, batch: impl Into<Batch>) {
         let batch = batch.into();
-        // Repairing a corrupted WAL truncates it, possibly in the middle of this batch. So each
+        // Salvaging a corrupted WAL truncates it, possibly in the middle of this batch. So each
         // prefix of the batch's entries is a state.
         let new_states = self.history.latest().states_while_applying(&batch);
         self.history.states.extend(new_states);
@@ -106,7 +106,7 @@ impl WalHistory {
         self.states.last().unwrap()
     }
 
-    /// Opens the WAL on `corrupted`, without repairing it. Panics with the message `context` unless
+    /// Opens the WAL on `corrupted`, without salvaging it. Panics with the message `context` unless
     /// the WAL either recovers its latest state or reports the corruption.
     pub fn outcome_of_opening(&self, corrupted: &MemoryFileSystem, context: &str) -> OpenOutcome {
         match TestWal::open(corrupted, options_with_small_segments()) {

@@ -42,7 +42,7 @@ pub fn default_options() -> WalOptions {
         busy_poll: Duration::from_micros(500),
         salt: new_salt(),
         // With `None`, a corrupted WAL fails to open instead of being truncated.
-        repair_groups: None,
+        salvage_groups: None,
         clock_micros: Arc::new(|| 0),
     }
 }

@@ -1,4 +1,4 @@
-//! The write-ahead log: format, recovery, repair and disk faults.
+//! The write-ahead log: format, recovery, salvage and disk faults.
 
 mod basics;
 mod corruption;
@@ -10,9 +10,9 @@ mod raft_engine_cases;
 mod rebase;
 mod record;
 mod remove_group;
-mod repair;
 mod rewrite;
 mod rewrite_disk_full;
+mod salvage;
 mod sizes;
 mod threads;
 mod votes;

@@ -82,7 +82,7 @@ fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
 }
 
 #[test]
-fn after_a_repair_a_removed_group_is_absent_or_marked_as_damaged() {
+fn after_a_salvage_a_removed_group_is_absent_or_marked_as_damaged() {
     let mut recorder = RecordingWal::new();
     for index in 1..=40 {
         recorder.write(entry(GROUP_2, index));
@@ -92,10 +92,10 @@ fn after_a_repair_a_removed_group_is_absent_or_marked_as_damaged() {
     recorder.write(entries(GROUP_1, 1..=2));
     recorder.wal.run_until_idle();
 
-    let mut repairs_without_group = 0;
+    let mut salvages_without_group = 0;
     recorder.close().for_each_bit_flip(|corrupted, context| {
         let options = || WalOptions {
-            repair_groups: Some(vec![GROUP_1]),
+            salvage_groups: Some(vec![GROUP_1]),
             ..options_with_small_segments()
         };
         let disk = corrupted.copy_with_all_writes_synced();
@@ -103,12 +103,12 @@ fn after_a_repair_a_removed_group_is_absent_or_marked_as_damaged() {
         match wal.recovered_groups.iter().find(|log| log.group == GROUP_2) {
             // The flip has hit the removal.
             Some(log) => assert!(log.damage.is_some(), "{context}"),
-            None => repairs_without_group += u32::from(wal.recovered(GROUP_1).damage.is_some()),
+            None => salvages_without_group += u32::from(wal.recovered(GROUP_1).damage.is_some()),
         }
         let reopened = TestWal::open(&disk.after_power_loss(), options()).expect(context);
         assert_eq!(reopened.recovered_groups, wal.recovered_groups, "{context}");
     });
-    assert!(repairs_without_group > 100);
+    assert!(salvages_without_group > 100);
 }
 
 #[test]

@@ -58,7 +58,7 @@ fn history_with_idle_groups() -> WalHistory {
     recorder.write(entry(GROUP_3, 2).term(4));
     recorder.wal.run_until_idle();
     WalHistory {
-        // Tells `assert_each_bit_flip_is_repairable` that corruption in a new segment may also lose
+        // Tells `assert_each_bit_flip_is_salvageable` that corruption in a new segment may also lose
         // old entries, because their only copies are there.
         has_rewritten_entries: true,
         ..recorder.close()
@@ -143,27 +143,26 @@ fn corruption_in_a_later_frame_loses_no_rewritten_entry() {
         let body_offset = frame.bytes.start as usize + FRAME_HEADER_BYTES;
         corrupted.flip_bit_in_byte(&frame.file, body_offset);
 
-        let repaired = TestWal::open(&corrupted, repair_mode()).unwrap();
+        let salvaged = TestWal::open(&corrupted, salvage_mode()).unwrap();
 
-        let idle_log = repaired.recovered(GROUP_2);
+        let idle_log = salvaged.recovered(GROUP_2);
         assert_eq!(idle_log.last_index, 8, "{frame:?}");
-        // The repair may undo the compaction through index 3, but must not discard more than that.
+        // The salvage may undo the compaction through index 3, but must not discard more than that.
         assert!(idle_log.compacted_index <= 3, "{frame:?}");
-        repaired.assert_contains(entries(GROUP_2, idle_log.compacted_index + 1..=8));
-        // The repair is durable: even after a power loss, the WAL now opens in normal mode.
-        let reopened = TestWal::open(&corrupted.after_power_loss(), normal_mode()).unwrap();
-        assert_eq!(reopened.recovered_groups, repaired.recovered_groups);
+        salvaged.assert_contains(entries(GROUP_2, idle_log.compacted_index + 1..=8));
+        // The salvage is durable.
+        let reopened = TestWal::open(&corrupted.after_power_loss(), salvage_mode()).unwrap();
+        assert_eq!(reopened.recovered_groups, salvaged.recovered_groups);
     }
 }
 
-/// *Repairable* means that the WAL recovers one of its past states and reports any loss. For most
-/// flips, it can also tell the extent of the loss: each group's last index and latest vote.
+/// *Salvageable* means that the WAL recovers one of its past states and reports any loss.
 #[test]
-fn a_wal_with_rewrites_is_repairable_after_a_flipped_bit_in_any_byte() {
-    let flip_counts = assert_each_bit_flip_is_repairable(&history_with_idle_groups());
+fn a_wal_with_rewrites_is_salvageable_after_a_flipped_bit_in_any_byte() {
+    let flip_counts = assert_each_bit_flip_is_salvageable(&history_with_idle_groups());
     // The loose bounds only show that many flips were harmless, and that many lost data.
     assert!(flip_counts.no_loss > 100, "{flip_counts:?}");
-    assert!(flip_counts.loss_of_known_extent > 3000, "{flip_counts:?}");
+    assert!(flip_counts.loss > 3000, "{flip_counts:?}");
 }
 
 /// Returns an action for a `WalDriver`, which checks the WAL against a model at each restart. Group

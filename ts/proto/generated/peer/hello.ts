@@ -91,109 +91,42 @@ frameBytesMax():number {
   return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
 }
 
-term():bigint {
-  const offset = this.bb!.__offset(this.bb_pos, 26);
-  return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
-}
-
-logDamaged():boolean {
-  const offset = this.bb!.__offset(this.bb_pos, 28);
-  return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
-}
-
 incarnation():bigint {
-  const offset = this.bb!.__offset(this.bb_pos, 30);
+  const offset = this.bb!.__offset(this.bb_pos, 26);
   return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
 }
 
 cluster():string|null
 cluster(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
 cluster(optionalEncoding?:any):string|Uint8Array|null {
-  const offset = this.bb!.__offset(this.bb_pos, 32);
+  const offset = this.bb!.__offset(this.bb_pos, 28);
   return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
 }
 
-knownIncarnations():string|null
-knownIncarnations(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
-knownIncarnations(optionalEncoding?:any):string|Uint8Array|null {
-  const offset = this.bb!.__offset(this.bb_pos, 34);
-  return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
-}
-
-confirmedIncarnation():bigint|null {
-  const offset = this.bb!.__offset(this.bb_pos, 36);
+knownIncarnation():bigint|null {
+  const offset = this.bb!.__offset(this.bb_pos, 30);
   return offset ? this.bb!.readUint64(this.bb_pos + offset) : null;
 }
 
-members(index: number):number|null {
-  const offset = this.bb!.__offset(this.bb_pos, 38);
-  return offset ? this.bb!.readUint32(this.bb!.__vector(this.bb_pos + offset) + index * 4) : 0;
-}
-
-membersLength():number {
-  const offset = this.bb!.__offset(this.bb_pos, 38);
-  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
-}
-
-membersArray():Uint32Array|null {
-  const offset = this.bb!.__offset(this.bb_pos, 38);
-  return offset ? new Uint32Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
-}
-
-nextId():number|null {
-  const offset = this.bb!.__offset(this.bb_pos, 40);
-  return offset ? this.bb!.readUint32(this.bb_pos + offset) : null;
+confirmedIncarnation():bigint|null {
+  const offset = this.bb!.__offset(this.bb_pos, 32);
+  return offset ? this.bb!.readUint64(this.bb_pos + offset) : null;
 }
 
 labels():string|null
 labels(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
 labels(optionalEncoding?:any):string|Uint8Array|null {
-  const offset = this.bb!.__offset(this.bb_pos, 42);
+  const offset = this.bb!.__offset(this.bb_pos, 34);
   return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
 }
 
-voters(index: number):number|null {
-  const offset = this.bb!.__offset(this.bb_pos, 44);
-  return offset ? this.bb!.readUint32(this.bb!.__vector(this.bb_pos + offset) + index * 4) : 0;
-}
-
-votersLength():number {
-  const offset = this.bb!.__offset(this.bb_pos, 44);
-  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
-}
-
-votersArray():Uint32Array|null {
-  const offset = this.bb!.__offset(this.bb_pos, 44);
-  return offset ? new Uint32Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
-}
-
-outgoing(index: number):number|null {
-  const offset = this.bb!.__offset(this.bb_pos, 46);
-  return offset ? this.bb!.readUint32(this.bb!.__vector(this.bb_pos + offset) + index * 4) : 0;
-}
-
-outgoingLength():number {
-  const offset = this.bb!.__offset(this.bb_pos, 46);
-  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
-}
-
-outgoingArray():Uint32Array|null {
-  const offset = this.bb!.__offset(this.bb_pos, 46);
-  return offset ? new Uint32Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
-}
-
-heardIntactQuorum():boolean {
-  const offset = this.bb!.__offset(this.bb_pos, 48);
-  return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
-}
-
 durablePosition(obj?:DurablePosition):DurablePosition|null {
-  const offset = this.bb!.__offset(this.bb_pos, 50);
+  const offset = this.bb!.__offset(this.bb_pos, 36);
   return offset ? (obj || new DurablePosition()).__init(this.bb!.__indirect(this.bb_pos + offset), this.bb!) : null;
 }
 
 static startHello(builder:flatbuffers.Builder) {
-  builder.startObject(24);
+  builder.startObject(17);
 }
 
 static addVersion(builder:flatbuffers.Builder, versionOffset:flatbuffers.Offset) {
@@ -240,107 +173,28 @@ static addFrameBytesMax(builder:flatbuffers.Builder, frameBytesMax:number) {
   builder.addFieldInt32(10, frameBytesMax, 0);
 }
 
-static addTerm(builder:flatbuffers.Builder, term:bigint) {
-  builder.addFieldInt64(11, term, BigInt('0'));
-}
-
-static addLogDamaged(builder:flatbuffers.Builder, logDamaged:boolean) {
-  builder.addFieldInt8(12, +logDamaged, +false);
-}
-
 static addIncarnation(builder:flatbuffers.Builder, incarnation:bigint) {
-  builder.addFieldInt64(13, incarnation, BigInt('0'));
+  builder.addFieldInt64(11, incarnation, BigInt('0'));
 }
 
 static addCluster(builder:flatbuffers.Builder, clusterOffset:flatbuffers.Offset) {
-  builder.addFieldOffset(14, clusterOffset, 0);
+  builder.addFieldOffset(12, clusterOffset, 0);
 }
 
-static addKnownIncarnations(builder:flatbuffers.Builder, knownIncarnationsOffset:flatbuffers.Offset) {
-  builder.addFieldOffset(15, knownIncarnationsOffset, 0);
+static addKnownIncarnation(builder:flatbuffers.Builder, knownIncarnation:bigint) {
+  builder.addFieldInt64(13, knownIncarnation, null);
 }
 
 static addConfirmedIncarnation(builder:flatbuffers.Builder, confirmedIncarnation:bigint) {
-  builder.addFieldInt64(16, confirmedIncarnation, null);
-}
-
-static addMembers(builder:flatbuffers.Builder, membersOffset:flatbuffers.Offset) {
-  builder.addFieldOffset(17, membersOffset, 0);
-}
-
-static createMembersVector(builder:flatbuffers.Builder, data:number[]|Uint32Array):flatbuffers.Offset;
-/**
- * @deprecated This Uint8Array overload will be removed in the future.
- */
-static createMembersVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset;
-static createMembersVector(builder:flatbuffers.Builder, data:number[]|Uint32Array|Uint8Array):flatbuffers.Offset {
-  builder.startVector(4, data.length, 4);
-  for (let i = data.length - 1; i >= 0; i--) {
-    builder.addInt32(data[i]!);
-  }
-  return builder.endVector();
-}
-
-static startMembersVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(4, numElems, 4);
-}
-
-static addNextId(builder:flatbuffers.Builder, nextId:number) {
-  builder.addFieldInt32(18, nextId, null);
+  builder.addFieldInt64(14, confirmedIncarnation, null);
 }
 
 static addLabels(builder:flatbuffers.Builder, labelsOffset:flatbuffers.Offset) {
-  builder.addFieldOffset(19, labelsOffset, 0);
-}
-
-static addVoters(builder:flatbuffers.Builder, votersOffset:flatbuffers.Offset) {
-  builder.addFieldOffset(20, votersOffset, 0);
-}
-
-static createVotersVector(builder:flatbuffers.Builder, data:number[]|Uint32Array):flatbuffers.Offset;
-/**
- * @deprecated This Uint8Array overload will be removed in the future.
- */
-static createVotersVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset;
-static createVotersVector(builder:flatbuffers.Builder, data:number[]|Uint32Array|Uint8Array):flatbuffers.Offset {
-  builder.startVector(4, data.length, 4);
-  for (let i = data.length - 1; i >= 0; i--) {
-    builder.addInt32(data[i]!);
-  }
-  return builder.endVector();
-}
-
-static startVotersVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(4, numElems, 4);
-}
-
-static addOutgoing(builder:flatbuffers.Builder, outgoingOffset:flatbuffers.Offset) {
-  builder.addFieldOffset(21, outgoingOffset, 0);
-}
-
-static createOutgoingVector(builder:flatbuffers.Builder, data:number[]|Uint32Array):flatbuffers.Offset;
-/**
- * @deprecated This Uint8Array overload will be removed in the future.
- */
-static createOutgoingVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset;
-static createOutgoingVector(builder:flatbuffers.Builder, data:number[]|Uint32Array|Uint8Array):flatbuffers.Offset {
-  builder.startVector(4, data.length, 4);
-  for (let i = data.length - 1; i >= 0; i--) {
-    builder.addInt32(data[i]!);
-  }
-  return builder.endVector();
-}
-
-static startOutgoingVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(4, numElems, 4);
-}
-
-static addHeardIntactQuorum(builder:flatbuffers.Builder, heardIntactQuorum:boolean) {
-  builder.addFieldInt8(22, +heardIntactQuorum, +false);
+  builder.addFieldOffset(15, labelsOffset, 0);
 }
 
 static addDurablePosition(builder:flatbuffers.Builder, durablePositionOffset:flatbuffers.Offset) {
-  builder.addFieldOffset(23, durablePositionOffset, 0);
+  builder.addFieldOffset(16, durablePositionOffset, 0);
 }
 
 static endHello(builder:flatbuffers.Builder):flatbuffers.Offset {

@@ -2,7 +2,7 @@
 
 export const DURABLE_POSITION = { group: 0, replica: 1, index: 2 } as const;
 
-export const HELLO = { version: 0, levelMax: 1, bootstrapId: 2, node: 3, directoryId: 4, to: 5, clientAddress: 6, peerAddress: 7, uninitialized: 8, knownDirectoryId: 9, frameBytesMax: 10, term: 11, logDamaged: 12, incarnation: 13, cluster: 14, knownIncarnations: 15, confirmedIncarnation: 16, members: 17, nextId: 18, labels: 19, voters: 20, outgoing: 21, heardIntactQuorum: 22, durablePosition: 23 } as const;
+export const HELLO = { version: 0, levelMax: 1, bootstrapId: 2, node: 3, directoryId: 4, to: 5, clientAddress: 6, peerAddress: 7, uninitialized: 8, knownDirectoryId: 9, frameBytesMax: 10, incarnation: 11, cluster: 12, knownIncarnation: 13, confirmedIncarnation: 14, labels: 15, durablePosition: 16 } as const;
 
 export const REFUSAL = { code: 0, subjectNode: 1, reason: 2 } as const;
 

@@ -27,9 +27,6 @@ enum Stage {
     AwaitLogDurable(u64),
     /// Records in the store that the log is gone, and drops the group's in-memory state.
     Finish,
-    /// Clears any suspicion that the group's log was rolled back, so that its next replica does not
-    /// inherit it. This comes last, because a rollback detected before `Finish` suspects the group.
-    ClearSuspicion,
 }
 
 impl RemoveTask {
@@ -48,10 +45,6 @@ pub(super) fn advance_removal(
     task: &mut RemoveTask,
 ) -> Result<Option<StepOutcome>, EngineError> {
     let group = task.group;
-    let wait_for_space = || {
-        lifecycle.disk_space.set_store_full(true);
-        Ok(Some(StepOutcome::RetryLater))
-    };
     task.stage = match task.stage {
         Stage::SuspendApply if !lifecycle.apply_queue.suspend(group) => {
             return Ok(Some(StepOutcome::RetryLater));
@@ -61,7 +54,10 @@ pub(super) fn advance_removal(
             let damage = &lifecycle.store.damage;
             damage.update(|record| record.add_tombstone(group, task.replica_id));
             match damage.save() {
-                Err(error) if error.code == ErrorCode::DiskFull => return wait_for_space(),
+                Err(error) if error.code == ErrorCode::DiskFull => {
+                    lifecycle.disk_space.set_store_full(true);
+                    return Ok(Some(StepOutcome::RetryLater));
+                }
                 saved => saved.map(|()| Stage::RemoveState)?,
             }
         }
@@ -89,14 +85,7 @@ pub(super) fn advance_removal(
             lifecycle.health.check_healthy()?;
             return Ok(Some(StepOutcome::RetryLater));
         }
-        Stage::AwaitLogDurable(_) => {
-            // A removed log needs no repair, so clear any mark of WAL corruption.
-            let cleared = lifecycle.wal.clear_removed_group_damage(group);
-            match cleared.map_err(EngineError::from) {
-                Err(error) if error.code == ErrorCode::DiskFull => return wait_for_space(),
-                cleared => cleared.map(|()| Stage::Finish)?,
-            }
-        }
+        Stage::AwaitLogDurable(_) => Stage::Finish,
         Stage::Finish => {
             if let Err(error) = lifecycle.store.get().finish_removal(group) {
                 return retry_if_disk_full(&lifecycle.disk_space, error);
@@ -106,13 +95,7 @@ pub(super) fn advance_removal(
             // No log is left to compact, but the request also makes the maintenance thread delete
             // the group's rows.
             lifecycle.maintenance.request_compaction(group);
-            Stage::ClearSuspicion
-        }
-        Stage::ClearSuspicion => {
-            return match lifecycle.incarnations.clear_rollback_suspicion(group) {
-                Err(error) if error.code == ErrorCode::DiskFull => wait_for_space(),
-                cleared => cleared.map(|()| None),
-            };
+            return Ok(None);
         }
     };
     Ok(Some(StepOutcome::Progress))

@@ -7,7 +7,6 @@ use crate::engine::data_dir::DataDir;
 use crate::engine::error::{EngineError, ErrorCode};
 use crate::engine::groups::Groups;
 use crate::engine::health::Health;
-use crate::engine::incarnations::IncarnationsFile;
 use crate::engine::maintenance::MaintenanceScheduler;
 use crate::engine::reserve::DiskSpace;
 use crate::engine::split::SplitChildren;
@@ -27,7 +26,6 @@ pub(crate) struct ReplicaLifecycle {
     pub maintenance: Arc<MaintenanceScheduler>,
     pub disk_space: Arc<DiskSpace>,
     pub health: Arc<Health>,
-    pub incarnations: Arc<IncarnationsFile>,
     pub bootstrap_id: [u8; 16],
 }
 

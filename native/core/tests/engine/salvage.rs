@@ -1,9 +1,5 @@
-//! Tests the repair of a corrupted WAL, which has two stages:
-//!
-//! 1. The storage engine opens in *repair mode*. It truncates the log at the damage, and makes it
-//!    consistent with the store.
-//! 2. The node's peers resend the lost entries, and the node calls `set_repaired`. Until then,
-//!    every start reports the corruption in `recovered_state().log.damage`.
+//! Tests the *salvage mode* of unsafe recovery, in which the storage engine truncates a corrupted log
+//! at the damage, and makes it consistent with the store.
 //!
 //! Entry n sets `key(n)` to `value(n)`, and has the revision n and the timestamp `START_TIME + n`.
 
@@ -18,7 +14,6 @@ use crate::support::test_engine::{TestEngine, key, put, value};
 
 const ENTRIES: u64 = 40;
 const ENTRIES_PER_TERM: u64 = 9;
-const LAST_TERM: u64 = 1 + ENTRIES / ENTRIES_PER_TERM;
 const VOTED_FOR: u64 = 2;
 /// Selects the unsynced writes that a power loss discards. The value is arbitrary.
 const POWER_LOSS_SEED: u64 = 1;
@@ -87,7 +82,6 @@ fn checked_recovered_state(engine: &TestEngine) -> GroupRecovery {
         "{state:?}"
     );
     assert!(log.hard_state.commit <= log.last_index, "{state:?}");
-    assert!(log.hard_state.term >= applied.term, "{state:?}");
     assert_eq!(term_at(log, applied.index), applied.term, "{state:?}");
     // The log's time and revision may come from lost entries. The engine resets them from the
     // store, which it can do only if the log ends with the last applied entry.
@@ -101,7 +95,7 @@ fn checked_recovered_state(engine: &TestEngine) -> GroupRecovery {
 /// True if the truncated log lacked the last applied entry, or had another term at its index. The
 /// engine then replaces it with an empty log that starts after that entry.
 fn was_log_discarded(state: &GroupRecovery) -> bool {
-    state.store_ahead
+    !has_entries(&state.log) && state.applied.index > 0
 }
 
 fn assert_has_keys_up_to(engine: &TestEngine, last_index: u64) {
@@ -110,106 +104,34 @@ fn assert_has_keys_up_to(engine: &TestEngine, last_index: u64) {
     }
 }
 
-/// `log.damage` has the highest index and term that the WAL is known to have held, and the vote in
-/// that term. Unless `is_exact` is set, the true index and term may be higher.
-fn assert_reports_original_extent(log: &GroupState) {
-    let damage = log.damage.as_ref().expect("damaged");
-    assert!(damage.highest_index <= ENTRIES);
-    if damage.is_exact {
-        assert_eq!(damage.highest_index, ENTRIES);
-        assert_eq!(damage.highest_term, LAST_TERM);
-        assert_eq!(
-            damage.highest_term_vote,
-            std::num::NonZeroU64::new(VOTED_FOR)
-        );
-    }
-}
-
-fn receive_entries_from_new_leader(engine: &mut TestEngine, last_index: u64) {
-    let commit = engine.recovered_state().log.hard_state.commit;
-    let new_leader_term = LAST_TERM + 4; // Any later term would do.
-    engine.set_term_of_new_entries(new_leader_term);
-    let hard_state = HardState {
-        term: new_leader_term,
-        commit,
-        ..HardState::default()
-    };
-    engine.submit_hard_state(GROUP, hard_state).unwrap();
-    for index in engine.last_log_index() + 1..=last_index {
-        engine.submit_entry(put(key(index), value(index)));
-    }
-    engine.run_until_idle();
-    engine.apply_whole_log();
-}
-
 #[test]
-fn bit_rot_anywhere_in_the_wal_is_repaired_without_losing_applied_state() {
+fn bit_rot_anywhere_in_the_wal_is_salvaged_without_losing_applied_state() {
     let mut discarded_logs = 0;
     // The store has none, some or all of the entries.
     let flushed_indexes = [0, 12, 25, ENTRIES].into_iter().cycle();
     for (seed, flushed_index) in (0..120).zip(flushed_indexes) {
         let dir = stop_and_corrupt(engine_flushed_up_to(flushed_index), seed);
-        assert_eq!(dir.open_error().code, ErrorCode::DataDamaged);
+        assert_eq!(dir.open_error().code, ErrorCode::LogLost);
 
-        let engine = dir.in_repair_mode().open();
+        let engine = dir.in_salvage_mode().open();
         let state = checked_recovered_state(&engine);
         assert_eq!(state.applied.index, flushed_index);
         assert_has_keys_up_to(&engine, flushed_index);
-        assert_reports_original_extent(&state.log);
-        // With an empty store, the log is never discarded, but truncation alone can empty it.
-        assert_eq!(
-            was_log_discarded(&state),
-            !has_entries(&state.log) && flushed_index > 0
-        );
+        assert!(state.log.damage.is_some());
         discarded_logs += u32::from(was_log_discarded(&state));
 
-        // Once the log is truncated, the directory also opens without repair mode.
-        // (`in_repair_mode` did not change the options of `dir` itself.)
+        // The truncated log has valid checksums, but no node may run with it.
         engine.cut_power(seed);
-        let mut engine = dir.open();
+        assert_eq!(dir.open_error().code, ErrorCode::LogLost);
+        let engine = dir.in_salvage_mode().open();
         let log_after_restart = checked_recovered_state(&engine).log;
         assert_eq!(log_after_restart.damage, state.log.damage);
         assert_eq!(log_after_restart.last_index, state.log.last_index);
         assert_eq!(log_after_restart.hard_state, state.log.hard_state);
-
-        let leaders_last_index = ENTRIES + 2;
-        receive_entries_from_new_leader(&mut engine, leaders_last_index);
-        engine.set_repaired(GROUP).unwrap();
-        assert_has_keys_up_to(&engine, leaders_last_index);
-        assert_eq!(checked_recovered_state(&engine.restart()).log.damage, None);
     }
     assert!(
         discarded_logs > 20,
         "too few seeds cover this case: {discarded_logs}"
-    );
-}
-
-/// A leader with an empty log can catch up a follower only by sending it a snapshot.
-#[test]
-fn a_replica_that_lost_its_whole_log_can_create_a_snapshot_of_its_applied_state() {
-    let mut empty_logs = 0;
-    for seed in 0..60 {
-        let dir = stop_and_corrupt(engine_flushed_up_to(ENTRIES), seed);
-        let engine = dir.in_repair_mode().open();
-        if has_entries(&checked_recovered_state(&engine).log) {
-            continue;
-        }
-        empty_logs += 1;
-        engine.set_repaired(GROUP).unwrap();
-        engine.run_until_idle();
-        engine.close();
-
-        let engine = dir.open();
-        let log = checked_recovered_state(&engine).log;
-        assert_eq!(log.damage, None);
-        assert!(!has_entries(&log));
-        let snapshot = engine.export_snapshot().header;
-        assert_eq!(snapshot.index, ENTRIES);
-        assert_eq!(snapshot.time, START_TIME + ENTRIES);
-    }
-    assert!(
-        empty_logs > 20,
-        "too few seeds cover this case: {empty_logs}"
     );
 }
 
@@ -242,7 +164,7 @@ fn replaced_entries_do_not_reappear_below_the_applied_index() {
         let description = dir.corrupt_wal(seed).unwrap().unwrap();
         println!("seed {seed}: {description}");
 
-        let engine = dir.in_repair_mode().open();
+        let engine = dir.in_salvage_mode().open();
         // This fails if the log has the old entry 9, whose term differs from the applied term.
         let state = checked_recovered_state(&engine);
         assert_eq!((state.applied.index, state.applied.term), (9, new_term));
@@ -253,7 +175,9 @@ fn replaced_entries_do_not_reappear_below_the_applied_index() {
 
         engine.cut_power(seed);
         assert_eq!(
-            checked_recovered_state(&dir.open()).log.hard_state,
+            checked_recovered_state(&dir.in_salvage_mode().open())
+                .log
+                .hard_state,
             state.log.hard_state
         );
     }
@@ -264,47 +188,26 @@ fn replaced_entries_do_not_reappear_below_the_applied_index() {
 }
 
 #[test]
-fn a_repair_works_with_background_threads() {
+fn a_salvage_works_with_background_threads() {
     let dir = engine_flushed_up_to(ENTRIES).close_and_get_dir();
     dir.corrupt_wal(/* seed */ 3).unwrap();
 
-    let engine = dir.in_repair_mode().with_threads().open();
+    let engine = dir.in_salvage_mode().with_threads().open();
     let log = checked_recovered_state(&engine).log;
     assert!(log.damage.is_some());
     // The store has all entries, so the log continues after them wherever the damage is.
     assert_eq!(log.last_index, ENTRIES);
-
-    engine.set_repaired(GROUP).unwrap();
-    engine.close();
-    assert_eq!(checked_recovered_state(&dir.open()).log.damage, None);
 }
 
 #[test]
-fn repair_mode_does_not_change_an_intact_directory() {
+fn salvage_mode_does_not_change_an_intact_directory() {
     let dir = engine_flushed_up_to(12).close_and_get_dir();
 
-    let engine = dir.in_repair_mode().open();
+    let engine = dir.in_salvage_mode().open();
     let state = checked_recovered_state(&engine);
     assert_eq!(state.log.last_index, ENTRIES);
     assert_eq!(state.log.damage, None);
     assert!(!was_log_discarded(&state));
-    assert_eq!(engine.set_repaired(GROUP), Ok(()));
-}
-
-/// A repair can hide a rollback, after which a group that was created during it may lack entries.
-#[test]
-fn a_restart_during_a_repair_marks_new_groups_until_they_are_removed() {
-    const NEW_GROUP: u32 = 2;
-    let dir = stop_and_corrupt(engine_flushed_up_to(ENTRIES), /* seed */ 3);
-    let engine = dir.in_repair_mode().open();
-    assert!(engine.recovered_state().log.damage.is_some());
-    engine.save_conf(NEW_GROUP, 0, b"members").unwrap();
-    engine.run_until_idle();
-
-    let engine = engine.restart();
-    engine.set_repaired(GROUP).unwrap();
-    let engine = engine.restart();
-    let logs = engine.recovered_groups().iter().map(|group| &group.log);
-    let marks = Vec::from_iter(logs.map(|log| (log.group, log.damage.is_some())));
-    assert_eq!(marks, [(GROUP, false), (NEW_GROUP, true)]);
+    engine.close();
+    assert!(dir.try_open().is_ok());
 }

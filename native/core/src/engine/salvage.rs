@@ -1,8 +1,7 @@
-//! Makes a corrupt log consistent with the store again, when a data directory is opened for log
-//! repair.
+//! Makes an incomplete log consistent with the store again, so that unsafe recovery can read both
+//! (`Options::salvage_log`). `log_loss.rs` keeps any node from running with the result.
 //!
-//! SAFETY: applied entries are never requested again, and never replaced by entries from the
-//! recovered log.
+//! SAFETY: applied entries are never replaced by entries from the salvaged log.
 //! Claim:   after opening, compacted <= applied <= last index, and the log is contiguous.
 //! Why:     the store contains only committed entries. Let F be its flushed index, which at startup
 //!          is also its applied index. If the recovered log has the store's term at F, it agrees
@@ -13,33 +12,42 @@
 //!              the corruption.
 //!          (3) It ends at F, but the two counters that the log carries from entry to entry, the
 //!              log time (`last_time`) and the next revision, come from later, lost entries.
-//!          Separately, the hard state is raised to the term of entry F, which the node must have
-//!          seen. Any vote in that term is forgotten, so the replica consults its peers before it
-//!          votes again.
-//! Assumes: `Wal::rebase` restarts a log after the given index; a replica that is reported as
-//!          damaged neither votes nor acknowledges until it is repaired.
-//! Tested:  tests/engine/repair.rs.
+//! Assumes: `Wal::rebase` restarts a log after the given index.
+//! Tested:  tests/engine/salvage.rs.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::durable::await_durable;
 use super::error::EngineError;
 use super::os_error::startup_error;
 use crate::store::Store;
-use crate::wal::{Base, GroupState, Wal, WalError};
+use crate::wal::{Base, GroupState, Wal};
 
-/// Empties each damaged log and restarts it after the store's flushed index, unless the recovered
-/// log matches the store at that index. Updates `logs` accordingly. Returns the groups in cases (1)
-/// and (2) above, whose log lacked the flushed entry. Blocks.
+/// Marks all of `logs` as damaged, and adds an empty one for each group that only the store has.
+pub(super) fn mark_logs_as_damaged(store: &Store, logs: &mut Vec<GroupState>, reason: &str) {
+    for group in store.groups() {
+        if let Err(position) = logs.binary_search_by_key(&group, |log| log.group) {
+            let empty = GroupState {
+                group,
+                ..GroupState::default()
+            };
+            logs.insert(position, empty);
+        }
+    }
+    for log in logs {
+        log.damage.get_or_insert_with(|| reason.to_owned());
+    }
+}
+
+/// Empties each damaged log and restarts it after the store's flushed index, unless the salvaged
+/// log matches the store at that index. Updates `logs` accordingly. Blocks.
 pub(super) fn rebase_damaged_logs(
     dir: &Path,
     wal: &Wal,
     stepped: bool,
     store: &Store,
     logs: &mut [GroupState],
-) -> Result<BTreeSet<u32>, EngineError> {
-    let mut groups_lacking_flushed_entry = BTreeSet::new();
+) -> Result<(), EngineError> {
     for log in logs {
         if log.damage.is_none() {
             continue;
@@ -54,14 +62,6 @@ pub(super) fn rebase_damaged_logs(
         // False in case (3) above. Meaningful only if the term matches.
         let counters_match =
             flushed < log.last_index || (log.last_time, log.next_revision) == (time, next_revision);
-        let wait_durable = |submitted: Result<u64, WalError>| {
-            let action = "prepare its damaged log for repair";
-            await_durable(wal, stepped, submitted).map_err(|e| startup_error(dir, action, e))
-        };
-        if log.hard_state.term < applied.term {
-            (log.hard_state.term, log.hard_state.vote) = (applied.term, None);
-            wait_durable(wal.submit_hard_state(log.group, log.hard_state))?;
-        }
         // Keep the log if it agrees with the store, or if there is nothing to compare: the store is
         // empty, or is behind the start of the log.
         if flushed == 0 || flushed < log.compacted_index || term_matches && counters_match {
@@ -73,7 +73,8 @@ pub(super) fn rebase_damaged_logs(
             time,
             next_revision,
         };
-        wait_durable(wal.rebase(log.group, base, /* conf */ None))?;
+        await_durable(wal, stepped, wal.rebase(log.group, base, /* conf */ None))
+            .map_err(|error| startup_error(dir, "salvage its damaged log", error))?;
         (log.compacted_index, log.compacted_term) = (flushed, applied.term);
         (log.last_index, log.last_time) = (flushed, time);
         log.next_revision = next_revision;
@@ -81,11 +82,8 @@ pub(super) fn rebase_damaged_logs(
         // The terms and sizes of the retained entries: none remain.
         log.term_runs.clear();
         log.sizes.clear();
-        if !term_matches {
-            groups_lacking_flushed_entry.insert(log.group);
-        }
     }
-    Ok(groups_lacking_flushed_entry)
+    Ok(())
 }
 
 /// Returns the term of the entry at `index`, or `None` if it is compacted or beyond the end of the
