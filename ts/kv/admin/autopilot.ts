@@ -3,7 +3,7 @@ import { EraftError } from '../../base/errors.js';
 import { DEBUG_ASSERTIONS, invariant } from '../../base/invariant.js';
 import { mayVote } from '../../base/labels.js';
 import { type MemberStep, type PlanMember, planMembers } from '../../placement/voters.js';
-import { confStateOf, isDiverged, ROLE } from '../../proto/group-conf.js';
+import { confStateOf, isDecommissioning, isDiverged, ROLE } from '../../proto/group-conf.js';
 import type { NodeDeps } from '../node-deps.js';
 import { isEligible } from './node-eligibility.js';
 import type { PlacementHandler } from './placement-handler.js';
@@ -23,14 +23,15 @@ type AutopilotDeps = NodeDeps<'cluster' | 'metaReplica' | 'network' | 'clock' | 
 /**
  * Maintains the members of the meta group, like Consul's autopilot. It moves the vote of a lost voter to a learner,
  * spreads the votes over machines and zones, and removes learners whose join was abandoned. It runs on the meta group's
- * leader, makes one change at a time, and pauses while an operator's change is queued. ts/placement/voters.ts
- * chooses the changes.
+ * leader, makes one change at a time, and pauses while an operator's change is queued, unless that waits for a shard.
+ * ts/placement/voters.ts chooses the changes.
  */
 export class Autopilot {
   readonly #deps: AutopilotDeps;
   readonly #placement: Pick<PlacementHandler, 'hostsShards'>;
   /** For each learner, the last result of `#isFit`, and the time at which this leader first saw that result. */
   #learners = new Map<number, { readonly isFit: boolean; readonly since: number }>();
+  #hasQueuedStep = false;
   #checkedAt = Number.NEGATIVE_INFINITY;
 
   constructor(deps: AutopilotDeps, placement: Pick<PlacementHandler, 'hostsShards'>) {
@@ -39,11 +40,13 @@ export class Autopilot {
   }
 
   tick(now: number): void {
-    const { metaReplica } = this.#deps;
+    const { cluster, metaReplica } = this.#deps;
     if (now - this.#checkedAt < CHECK_INTERVAL_MS) return;
     this.#checkedAt = now;
     this.#observeLearners(now);
-    const step = metaReplica.changes.isEmpty ? this.#plan() : undefined;
+    const mayStart =
+      metaReplica.changes.isEmpty || (cluster.shardAwaitedForRemoval !== undefined && !this.#hasQueuedStep);
+    const step = mayStart ? this.#plan() : undefined;
     if (step !== undefined) this.#start(step);
   }
 
@@ -100,15 +103,27 @@ export class Autopilot {
       zone,
       isVoter,
       isHealthy: this.#isFit(id) && (isVoter || isStable),
-      remainsInCluster: !isLost && mayVote(labels),
+      remainsInCluster: !isLost && (isUp || !this.#isRemovalBlocked(id)) && mayVote(labels),
       isAbandoned: isAbandoned && !this.#placement.hostsShards(id),
     };
   }
 
+  /** No node is removed while a shard lacks a quorum. That can last indefinitely, so the node's vote moves first. */
+  #isRemovalBlocked(id: number): boolean {
+    const { membership, shardMap, shardAwaitedForRemoval } = this.#deps.cluster;
+    if (!isDecommissioning(membership.conf, id)) return false;
+    return shardAwaitedForRemoval !== undefined || shardMap.shards.some(({ leader }) => leader === undefined);
+  }
+
   #start(step: MemberStep): void {
     const { metaReplica, logger } = this.#deps;
-    const isWanted = (): boolean => isDeepStrictEqual(this.#plan(), step);
+    const isWanted = (): boolean => {
+      this.#hasQueuedStep = isDeepStrictEqual(this.#plan(), step);
+      return this.#hasQueuedStep;
+    };
+    this.#hasQueuedStep = true;
     metaReplica.changes.request(step, isWanted, (outcome) => {
+      this.#hasQueuedStep = false;
       if (EraftError.is(outcome)) return; // The next check, on this leader or the next, plans again.
       if (step.type === 'moveVote')
         logger.warn(`node ${step.to} now votes in place of node ${step.from}`, { event: 'vote-moved' });
