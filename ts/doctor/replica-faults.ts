@@ -51,14 +51,17 @@ export function nonVotingFinding(group: GroupHealth, nodes: readonly NodeStatus[
  * uncommitted joint configuration that the status does not show, so learners count as possible voters.
  */
 function lostDuringMoveFinding({ id, nodes: voters, learners }: GroupHealth, nodes: readonly NodeStatus[]) {
-  const withLoss = nodesWith(NEEDS_QUORUM, id, nodes).filter((node) => [...voters, ...learners].includes(node));
+  const absent = idsOf(nodes.filter((node) => !isParticipating(node)));
+  const withLoss = [...nodesWith(NEEDS_QUORUM, id, nodes), ...absent].filter((node) =>
+    [...voters, ...learners].includes(node),
+  );
   if (learners.length === 0 || withLoss.length === 0) return undefined;
   return {
     code: 'replicas-not-voting',
     severity: 'critical',
     summary: `shard ${id} has no leader, and no vote from ${formatIdList('node', withLoss)}`,
-    explanation: `a shard that is moving needs a majority of both its old and its new nodes, but votes and acknowledged writes may be missing on ${formatIdList('node', withLoss)}.`,
-    remedy: `Start any nodes that are down. If the shard still has no leader, ${RECOVERY_ADVICE}`,
+    explanation: 'a shard that is moving needs a majority of both its old and its new nodes.',
+    remedy: `Start any nodes that are down, and keep their data directories. If the shard still has no leader, ${RECOVERY_ADVICE}`,
   } satisfies Finding;
 }
 
