@@ -24,30 +24,32 @@ interface RollbackRecorderOptions {
 /** Makes a detected rollback durable, and retries until it is. */
 export class RollbackRecorder {
   readonly #options: RollbackRecorderOptions;
-  #retryTimer: Timer | undefined;
+  #timer: Timer | undefined;
   #isStopped = false;
 
   constructor(options: RollbackRecorderOptions) {
     this.#options = options;
   }
 
+  /** `onDurable` runs in a turn of its own, so the caller that has just opened the node can listen for its failure. */
   record(reason: string, onDurable: () => void): void {
-    const { storage, clock, logger } = this.#options;
+    const { storage, logger } = this.#options;
     storage.incarnations.recordRollback(reason).then(
-      () => {
-        if (!this.#isStopped) onDurable();
-      },
+      () => this.#after(0, onDurable),
       (error: unknown) => {
-        if (this.#isStopped) return;
-        if (this.#retryTimer === undefined)
+        if (this.#timer === undefined)
           logger.error('cannot record the rollback; retrying every second. Do not restart this node', { error });
-        this.#retryTimer = clock.after(RETRY_MS, () => this.record(reason, onDurable));
+        this.#after(RETRY_MS, () => this.record(reason, onDurable));
       },
     );
   }
 
+  #after(ms: number, callback: () => void): void {
+    if (!this.#isStopped) this.#timer = this.#options.clock.after(ms, callback);
+  }
+
   stop(): void {
     this.#isStopped = true;
-    this.#retryTimer?.cancel();
+    this.#timer?.cancel();
   }
 }
