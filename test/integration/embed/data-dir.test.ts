@@ -3,23 +3,38 @@ import assert from 'node:assert/strict';
 import { cp, readdir, rename, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { setTimeout } from 'node:timers/promises';
-import { Store } from '../../../ts/index.js';
+import { type EraftError, Store } from '../../../ts/index.js';
 import { TEST_TIMEOUT_MS, withTempDir } from '../../support/directories.js';
 import { eventually } from '../../support/eventually.js';
 import { goldenFile } from '../../support/golden.js';
-import { goldenErrors } from '../../support/messages.js';
+import { assertMentions, goldenErrors } from '../../support/messages.js';
 import { freePort } from '../../support/ports.js';
 import { StoreCluster } from './store-cluster.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
-for (const shards of [1, 2]) {
-  const name = `restoring an old copy of a data directory loses no acknowledged write; ${shards} shards`;
-  test(name, { timeout: TEST_TIMEOUT_MS }, () => withTempDir((dir) => checkRollback(dir, shards)));
+/** The ways to run an embedded node, each of which has its own path for reporting a failure. */
+const HOSTS = { 'in the calling thread': {}, 'in a worker': { thread: 'worker' }, shared: { shared: true } } as const;
+type HostOptions = (typeof HOSTS)[keyof typeof HOSTS];
+
+for (const [host, options] of Object.entries(HOSTS)) {
+  const shards = host === 'in a worker' ? 2 : 1;
+  const name = `restoring an old copy of a data directory loses no acknowledged write; ${host}, ${shards} shards`;
+  test(name, { timeout: TEST_TIMEOUT_MS }, () => withTempDir((dir) => checkRollback(dir, shards, options)));
 }
 
-async function checkRollback(dir: string, shards: number): Promise<void> {
+/** Returns the error with which a store fails while it opens, or afterwards. Its calls must then reject. */
+async function failureOf(opening: Promise<Store>): Promise<EraftError> {
+  const opened = await opening.catch((error: EraftError) => error);
+  if (!(opened instanceof Store)) return opened;
+  await using store = opened;
+  const failure = await new Promise<EraftError>((resolve) => store.on('failed', resolve));
+  await assert.rejects(store.ready(), { code: failure.code });
+  await assert.rejects(store.put('c', ''), { code: failure.code, outcome: 'not-applied' });
+  return failure;
+}
+
+async function checkRollback(dir: string, shards: number, hostOptions: HostOptions): Promise<void> {
   const ports = { 1: await freePort(), 2: await freePort(), 3: await freePort() };
   const addresses = Object.fromEntries(Object.entries(ports).map(([id, port]) => [id, `127.0.0.1:${port}`]));
   await using cluster = new StoreCluster(dir, addresses);
@@ -41,26 +56,33 @@ async function checkRollback(dir: string, shards: number): Promise<void> {
   await rename(oldCopyDir, cluster.dataDir(3));
 
   // Node 2 never received the write, and the old copy of node 3 lacks it. The two could form a quorum and lose the
-  // write, but node 2 remembers a later start of node 3, so the rollback is detected and node 3 does not vote.
-  const rollbackDetected = cluster.waitForLog('data-loss-suspected');
-  await cluster.open(2, 3);
-  await rollbackDetected;
-  const noLeader = { code: /^ERAFT_(UNAVAILABLE|READ_TIMEOUT)$/ };
-  await assert.rejects(cluster.store(2).get('b', { timeoutMs: 2_000 }), noLeader);
-  const repaired = cluster.waitForLog('log-repaired');
-  await cluster.open(1);
-  // A view of the store with string keys and values.
+  // write, but node 2 remembers a later start of node 3, so the rollback is detected and node 3 stops.
+  const openNode3 = () => Store.open({ ...cluster.optionsOf(3), ...hostOptions });
+  await cluster.open(2);
+  const failure = await failureOf(openNode3());
+  assert.equal(failure.code, 'ERAFT_LOG_LOST');
+  assertMentions(failure.message, 'node 2', 'eraft node replace 3');
+  await cluster.close(2);
+  await assert.rejects(openNode3(), { code: 'ERAFT_LOG_LOST', explanation: failure.explanation });
+
+  await cluster.open(1, 2);
   const text = cluster.store(2).as('utf8', 'utf8');
   assert.equal(await text.get('b', { timeoutMs: 30_000 }), 'confirmed');
-  await repaired;
-  // Only the log of the meta group is repaired. Node 3's replicas of data shards may have lost data too, so the
-  // cluster replaces them. Wait until no node reports a problem and every shard has three replicas again.
-  while ((await cluster.store(3).status()).nodes.some(({ problem }) => problem !== undefined)) await setTimeout(5);
-  while ((await cluster.store(1).cluster.shards()).shards.some(({ nodes }) => nodes.length < 3)) await setTimeout(5);
+  const replacement = { dir: cluster.dataDir(4), join: addresses[1] ?? '', peerListen: addresses[3] ?? '' };
+  await using node4 = await Store.open({ ...replacement, ...hostOptions });
+  await cluster.store(2).cluster.replace(3, node4.id, { timeoutMs: 30_000 });
   await cluster.close(1);
   assert.equal(await text.get('b', { timeoutMs: 30_000 }), 'confirmed');
-  await cluster.store(3).put('c', 'node 3 votes again', { timeoutMs: 30_000 });
 }
+
+test('a standalone store whose incarnations file is deleted does not open until the file is back', () =>
+  withTempDir(async (dir) => {
+    await (await Store.open({ dir })).close();
+    await rename(join(dir, 'incarnations'), join(dir, 'moved'));
+    await assert.rejects(Store.open({ dir }), goldenError('standalone store', 'ERAFT_LOG_LOST', { mentions: [dir] }));
+    await rename(join(dir, 'moved'), join(dir, 'incarnations'));
+    await (await Store.open({ dir })).close();
+  }));
 
 test('with mustExist, opening a missing store fails and creates no files', () =>
   withTempDir(async (dir) => {

@@ -21,6 +21,10 @@ export class StoreCluster {
     return join(this.#dir, `node-${id}`);
   }
 
+  optionsOf(id: number) {
+    return { dir: this.dataDir(id), id, peers: this.#peers, electionTimeoutMs: 500, heartbeatIntervalMs: 50 };
+  }
+
   /** Opens the stores with these node ids concurrently. */
   async open(...ids: number[]): Promise<void> {
     const notifyLogWaiters = (_: string, fields?: Readonly<Record<string, unknown>>): void => {
@@ -32,8 +36,7 @@ export class StoreCluster {
       warn: notifyLogWaiters,
       error: notifyLogWaiters,
     };
-    const timings = { electionTimeoutMs: 500, heartbeatIntervalMs: 50 };
-    const started = ids.map((id) => Store.open({ dir: this.dataDir(id), id, peers: this.#peers, logger, ...timings }));
+    const started = ids.map((id) => Store.open({ ...this.optionsOf(id), logger }));
     for (const [i, store] of (await Promise.all(started)).entries()) this.#stores.set(ids[i] ?? 0, store);
   }
 

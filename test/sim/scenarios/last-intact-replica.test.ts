@@ -1,6 +1,6 @@
 // No step deletes the last intact copy of a shard. docs/internals/replica-safety.md lists the steps.
 import assert from 'node:assert/strict';
-import { mock, test } from 'node:test';
+import { mock, type TestContext, test } from 'node:test';
 import { StaleStoreDetector } from '../../../ts/multiraft/damage/stale-store.js';
 import { META_GROUP } from '../../../ts/proto/frame.js';
 import { nodeOf } from '../../../ts/proto/replica-ids.js';
@@ -23,6 +23,7 @@ import {
 } from '../../support/scenarios/store-damage.js';
 import type { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 import { pauseApply } from '../../support/simulated/shards.js';
+import { hideRollbacks } from '../../support/simulated/undetected-rollbacks.js';
 
 /** After a split at '5', this shard has key 2. */
 const SHARD = 2;
@@ -347,14 +348,13 @@ test('a leader of the meta group that has lost its quorum does not complete a mo
 
 test('a retained replica is deleted if its own node has the only copy of a shard that was split off it', async () => {
   await using harness = await open(7913, { splits: '5' });
-  const { sim, cluster } = harness;
+  const { cluster } = harness;
   await harness.crash(3);
   await harness.runUntilDone(cluster.move(SHARD, [1, 2], FORCE));
   await harness.runUntilDone(cluster.split('2', FORCE));
   const child = 4;
-  assert.notEqual(sim.node(3).injectBitRot(1), '');
   {
-    using _ = holdMessages(({ type }, to) => type === 'replicaRemoved' && to === 3);
+    using _ = holdMessages(({ type, group }, to) => type === 'copyConfirmation' && group === SHARD && to === 3);
     await harness.start(3);
     await harness.runUntilDone(cluster.move(child, [3], FORCE));
     await harness.runUntil(() => !hasData(harness, 1, child) && !hasData(harness, 2, child), 'the move');
@@ -364,16 +364,17 @@ test('a retained replica is deleted if its own node has the only copy of a shard
   assert.equal(await get(harness, '2'), '5');
 });
 
-test('a replica with a damaged log is not removed while the other members are damaged', async () => {
+test('a node with a corrupt log is not removed while the other members are damaged', async () => {
   await using harness = await open(7907, { splits: '5' });
   await harness.crash(3);
   assert.notEqual(harness.sim.node(3).injectBitRot(1), '');
   for (const id of [1, 2]) harness.sim.node(id).damageStore({ prefix: '2' });
   damageAndRead(harness, 1);
   await harness.runFor(1_000);
-  await harness.start(3);
-  await harness.runFor(LONG_WAIT_MS);
-  assert.ok(hasData(harness, 3));
+  await assert.rejects(harness.start(3), { code: 'ERAFT_LOG_LOST' });
+  harness.cluster.replace(3, await harness.addNode(), FORCE).catch(() => undefined);
+  await harness.runFor(2 * LONG_WAIT_MS);
+  assert.ok(replicaOf(harness, 1).conf.members.has(3));
   assert.ok((await findings(harness)).includes('critical no-intact-replica'));
 });
 
@@ -423,14 +424,16 @@ async function openWithCopyOfNode6(seed: number): Promise<ShardedHarness> {
   return harness;
 }
 
-async function rollBackNode6(harness: ShardedHarness): Promise<void> {
+async function rollBackNode6(harness: ShardedHarness, t: TestContext): Promise<void> {
+  hideRollbacks(t);
   await harness.sim.node(6).stop();
   harness.sim.node(6).rollBack();
   await harness.start(6);
   await harness.runFor(1_000);
+  assert.equal(harness.sim.node(6).failure, null);
 }
 
-test('a paused former leader does not recreate a promoted learner on a node that was rolled back', async () => {
+test('a paused former leader does not recreate a promoted learner on a node that was rolled back', async (t) => {
   await using harness = await openWithCopyOfNode6(7930);
   const { sim, cluster } = harness;
   {
@@ -447,7 +450,7 @@ test('a paused former leader does not recreate a promoted learner on a node that
   await harness.runUntilDone(cluster.lead(5, { shard: SHARD }));
   cutLink(harness, 3, 5);
   await harness.runUntilDone(harness.textKv.put('2', 'acknowledged'));
-  await rollBackNode6(harness);
+  await rollBackNode6(harness, t);
   sim.node(4).resume();
   await harness.runFor(2_000);
   assert.equal(sim.node(6).multiRaft?.find(SHARD)?.role, undefined);
@@ -458,7 +461,7 @@ test('a paused former leader does not recreate a promoted learner on a node that
   assert.equal(await get(harness, '2'), 'acknowledged');
 });
 
-test('an outgoing voter that was rolled back is not recreated while its removal is uncommitted', async () => {
+test('an outgoing voter that was rolled back is not recreated while its removal is uncommitted', async (t) => {
   await using harness = await openWithCopyOfNode6(7931);
   const { sim, cluster } = harness;
   await harness.runUntilDone(cluster.move(SHARD, [4, 5, 6], FORCE));
@@ -473,7 +476,7 @@ test('an outgoing voter that was rolled back is not recreated while its removal 
   const drop = dropEntries(harness, 3, SHARD, isRemovalProposed);
   await harness.runUntil(isRemovalProposed, 'the end of the joint configuration');
   failSnapshots(harness, 4);
-  await rollBackNode6(harness);
+  await rollBackNode6(harness, t);
   await harness.runFor(2_000);
   assert.ok(leader.role === 'leader' && leader.conf.members.has(outgoing));
   // Node 5 lacks the write and the move, so an empty replica on node 6 would elect it.

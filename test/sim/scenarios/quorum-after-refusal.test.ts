@@ -204,17 +204,6 @@ const ENDS_BY_ITSELF: Record<string, (harness: ShardedHarness) => Promise<unknow
     await harness.runFor(LONG_WAIT_MS);
     assert.ok(sim.node(2).multiRaft?.find(4) === undefined && sim.node(3).multiRaft?.find(5) === undefined);
   },
-  async 'a node has restarted with a corrupt log just after a split, and another is down'(harness) {
-    await harness.runUntilDone(harness.cluster.split('3', FORCE));
-    await harness.runFor(200);
-    await harness.crash(3);
-    assert.notEqual(harness.sim.node(3).injectBitRot(2), '');
-    await harness.start(3);
-    const { service } = harness.sim.kvNode(3);
-    await harness.runUntil(() => service.notReplicatingReason === undefined, 'the repair', REPAIR_TIMEOUT_MS);
-    await harness.waitForStablePlacement();
-    await harness.crash(2);
-  },
   async 'a damaged node has fallen behind the log of a new leader, and another is down'(harness) {
     await harness.crash(3);
     for (let i = 0; i < 120; i++) await harness.runUntilDone(harness.textKv.put('1', 'x'.repeat(8_000)));
@@ -420,17 +409,22 @@ for (const condition of ['damaged', 'diverged'] as const)
     assert.equal(value, 6);
   });
 
+/** Stops the nodes for good. */
 async function corruptLogs(harness: ShardedHarness, ...ids: number[]): Promise<void> {
   await harness.crash(...ids);
   await harness.runFor(500);
-  for (const id of ids) assert.notEqual(harness.sim.node(id).injectBitRot(1), '');
-  await harness.start(...ids);
+  for (const id of ids) {
+    assert.notEqual(harness.sim.node(id).injectBitRot(1), '');
+    await assert.rejects(harness.start(id), { code: 'ERAFT_LOG_LOST' });
+  }
 }
 
-/** Each leaves a group that cannot regain its quorum safely. The cause is the fault that node 2 then reports. */
-const NEEDS_OPERATOR: Record<string, [splits: string, (harness: ShardedHarness) => Promise<unknown>, cause: string]> = {
-  'two of three nodes repair their logs': ['', (harness) => corruptLogs(harness, 2, 3), 'logRepair'],
-  'two of three replicas have lost their logs': ['5', (harness) => corruptLogs(harness, 2, 3), 'lost'],
+type Fault = (harness: ShardedHarness) => Promise<unknown>;
+
+/** Each leaves a group that cannot regain its quorum safely, and has the doctor's finding for that. */
+const NEEDS_OPERATOR: Record<string, [splits: string, Fault, finding: string]> = {
+  'two of three nodes have lost their logs': ['', (harness) => corruptLogs(harness, 2, 3), 'no-quorum'],
+  'two of three replicas have lost their logs': ['5', (harness) => corruptLogs(harness, 2, 3), 'shards-down'],
   'an incoming voter loses its log during a move to two nodes': [
     '5',
     async (harness) => {
@@ -440,7 +434,7 @@ const NEEDS_OPERATOR: Record<string, [splits: string, (harness: ShardedHarness) 
       await harness.runUntil(() => leader.latestConf.isJoint, 'the joint configuration');
       await corruptLogs(harness, 2);
     },
-    'lost',
+    'replicas-not-voting',
   ],
   'a node cannot apply a split or be rebuilt, and another is down': [
     '5',
@@ -449,18 +443,17 @@ const NEEDS_OPERATOR: Record<string, [splits: string, (harness: ShardedHarness) 
       await harness.crash(3);
       await splitDuringRebuild(harness, [2]);
     },
-    'notCreated',
+    'replicas-not-voting',
   ],
 };
 
-for (const [name, [splits, prevent, cause]] of Object.entries(NEEDS_OPERATOR))
+for (const [name, [splits, prevent, finding]] of Object.entries(NEEDS_OPERATOR))
   test(`the doctor names the cause if ${name}`, async () => {
     await using harness = await open(7921, { splits });
     harness.sim.ignoreViolations();
     await prevent(harness);
     await restart(harness, 1);
     await harness.runFor(LONG_WAIT_MS);
-    assert.ok(harness.sim.node(2).multiRaft?.cluster.replicaFaults.some((fault) => fault.cause === cause));
     const codes = await findings(harness);
-    assert.ok(codes.includes('critical replicas-not-voting') && !codes.includes('critical no-leader'), `${codes}`);
+    assert.ok(codes.includes(`critical ${finding}`) && !codes.includes('critical no-leader'), `${codes}`);
   });

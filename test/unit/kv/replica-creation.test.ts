@@ -1,8 +1,7 @@
 // Tests replicas that are created on a node whose data directory was *rolled back* (replaced with an older copy), or
 // that start with an empty log. Neither may cause the loss of an acknowledged write.
 import assert from 'node:assert/strict';
-import { type TestContext, test } from 'node:test';
-import { loadAddon } from '../../../ts/storage/native.js';
+import { test } from 'node:test';
 import { errorCodeOrKind, putFrame, readFrame } from '../../support/simulated/frames.js';
 import {
   pauseApply,
@@ -13,6 +12,7 @@ import {
   withGroup,
 } from '../../support/simulated/shards.js';
 import { FrameClient, Simulation } from '../../support/simulated/simulation.js';
+import { hideRollbacks } from '../../support/simulated/undetected-rollbacks.js';
 
 /** The shard that holds all user keys. The tests create it by splitting the meta group at the empty key. */
 const SHARD = 2;
@@ -87,18 +87,7 @@ async function assertWriteSurvivesLeaderCrash(sim: Simulation, { leader, lagging
   await assertValue(sim, lagging, 'confirmed');
 }
 
-/**
- * Starts the rolled-back node, which notices nothing, because no peer can show it the rollback: its copy knows every
- * incarnation, as a snapshot of a running node does, and lacks the replica whose position the peers remember.
- */
-async function startWithUndetectedRollback(t: TestContext, sim: Simulation, members: ShardMembers): Promise<void> {
-  t.mock.method(loadAddon().Engine.prototype, 'hasIncarnation', () => true);
-  for (const id of [members.lagging, members.rolledBack]) await sim.start(id);
-  await runForAsync(sim, 2_000);
-  assert.equal(sim.node(members.rolledBack).failure, null);
-}
-
-test('a node rolled back to before a move does not recreate its replica as a voter, even at the request of the leader', async (t) => {
+test('a node with an undetected rollback to before a move does not recreate its replica as a voter, even at the request of the leader', async (t) => {
   await using sim = await Simulation.start({ seed: 942, ids: [1, 2, 3, 4, 5] });
   const metaLeader = sim.waitForLeader();
   const [leader = 0, lagging = 0, rolledBack = 0, formerMember = 0] = sim.ids.filter((id) => id !== metaLeader);
@@ -110,7 +99,9 @@ test('a node rolled back to before a move does not recreate its replica as a vot
   await copyDataDir(sim, rolledBack);
   await requestPlacement(sim, metaLeader, { type: 'move', shard: SHARD, nodes: [leader, lagging, rolledBack] });
   await writeThenRollBack(sim, members);
-  await startWithUndetectedRollback(t, sim, members);
+  hideRollbacks(t);
+  for (const id of [lagging, rolledBack]) await sim.start(id);
+  await runForAsync(sim, 2_000);
   assert.deepEqual(sim.node(rolledBack).multiRaft?.cluster.replicaFaults, [{ shard: SHARD, cause: 'refused' }]);
   await assertWriteSurvivesLeaderCrash(sim, members);
 });

@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use eraft_core::engine::{ErrorCode, GroupRecovery};
 use eraft_core::wal::{GroupState, HardState};
 
-use crate::support::batches::{GROUP, START_TIME};
+use crate::support::batches::START_TIME;
 use crate::support::data_dirs::DataDir;
 use crate::support::test_engine::{TestEngine, key, put, value};
 

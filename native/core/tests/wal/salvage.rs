@@ -6,7 +6,6 @@ use std::path::Path;
 use eraft_core::record::RECORD_HEADER_BYTES;
 use eraft_core::sys::{Fault, FileSystem, MemoryFileSystem};
 use eraft_core::wal::layout::SEGMENT_HEADER_BYTES;
-use eraft_core::wal::*;
 
 use crate::support::wal_corruption::*;
 use crate::support::wal_history::{RecordingWal, WalHistory};
