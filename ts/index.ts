@@ -22,7 +22,14 @@ export type { Survivor, SurvivorPeer } from './embed/survivor.js';
 export type { Tuning } from './embed/tuning.js';
 export type { HistogramSnapshot, MetricsSnapshot, PeerMetrics } from './kv/status/metrics.js';
 export type { StopSafety } from './proto/replication.js';
-export type { ConsistencyStatus, DamageStatus, Mismatch, ReplicaFault, ShardStatus } from './proto/status.js';
+export type {
+  ConsistencyStatus,
+  DamageStatus,
+  Mismatch,
+  ReplicaFault,
+  ShardStatus,
+  SnapshotReadError,
+} from './proto/status.js';
 export type { FollowerLag, ShardUsage, Vitals } from './proto/vitals.js';
 export type { BackendChoice } from './server/server.js';
 export type { ReplicatedStateMachineOptions } from './state-machine/options.js';

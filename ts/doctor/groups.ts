@@ -139,6 +139,7 @@ export const checkNodes: Check = function* (input) {
   if (reachableNodes.length === 0) return undefined;
   const { metaGroup, shards } = assessGroups(status);
   const allGroups = [...new Set([metaGroup, ...shards])];
+  yield* reachableNodes.flatMap((node) => unreadableSnapshotFinding(node) ?? []);
   for (const node of status.nodes) {
     if (!node.reachable) yield unreachableNodeFinding(node, input, metaGroup);
     else if (isUnhealthy(node, status.clusterId !== null)) yield unhealthyNodeFinding(node);
@@ -271,5 +272,20 @@ function* checkReplicationLag(node: NodeStatus, allGroups: readonly GroupHealth[
     explanation: `${problem ?? 'it was unreachable for a while, or its disk or network cannot keep up with the write load'}.`,
     remedy:
       'Do not stop another node until this one has caught up. If the lag does not shrink, check its disk, or raise `--catch-up-bytes-per-second-max`.',
+  };
+}
+
+function unreadableSnapshotFinding({ id, snapshotReadErrors: errors = [] }: NodeStatus): Finding | undefined {
+  const [first] = errors;
+  if (first === undefined) return undefined;
+  const shards = errors.map(({ shard }) => shard);
+  const receivers = [...new Set(errors.map(({ receiver }) => receiver))].sort((a, b) => a - b);
+  const leadCommand = first.shard === 1 ? 'eraft node lead NODE' : `eraft shard lead ${first.shard} NODE`;
+  return {
+    code: 'snapshot-unreadable',
+    severity: 'warning',
+    summary: `node ${id} cannot read a snapshot of ${formatIdList('shard', shards)}`,
+    explanation: `${formatIdList('node', receivers)} cannot catch up until a transfer succeeds. The last error in shard ${first.shard} was: ${first.message}.`,
+    remedy: `Fix the cause on node ${id}, which keeps trying. If it leads the shard, you can instead choose another leader that is up to date, with \`${leadCommand}\`.`,
   };
 }

@@ -3,6 +3,7 @@
 import type { FeatureLevel } from '../base/feature-level.js';
 import type { CostBudgets } from '../proto/cost-budgets.js';
 import type { GroupConf } from '../proto/group-conf.js';
+import type { SnapshotReadError } from '../proto/status.js';
 import type { RaftConfiguration } from '../raft/configuration.js';
 import type { Health, ReplicaId } from '../raft/messages.js';
 import type { ProgressStatus } from '../raft/progress.js';
@@ -33,6 +34,8 @@ export interface ReplicaView {
   readonly isInstallingSnapshot: boolean;
   /** The progress of an incoming snapshot, for the node's status. Undefined if no snapshot is being received. */
   readonly snapshotProgress: string | undefined;
+  /** Undefined unless a member waits for a snapshot that this replica has failed to read. */
+  readonly snapshotReadError: SnapshotReadError | undefined;
   /** The voters and learners at the end of the log, committed or not. */
   readonly latestConf: RaftConfiguration;
   /** The voters with full disks, if they prevent this leader from committing. */

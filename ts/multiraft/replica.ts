@@ -9,6 +9,7 @@ import type { IncomingMessage } from '../proto/peer-frames.js';
 import { nodeOf } from '../proto/replica-ids.js';
 import type { SnapshotHeader } from '../proto/snapshot-header.js';
 import type { ShardOrigin } from '../proto/splitting.js';
+import type { SnapshotReadError } from '../proto/status.js';
 import { malformed } from '../proto/table-reader.js';
 import type { RaftConfig } from '../raft/config.js';
 import type { RaftConfiguration } from '../raft/configuration.js';
@@ -1163,6 +1164,10 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   get snapshotProgress(): string | undefined {
     return this.#snapshots?.statusNote;
+  }
+
+  get snapshotReadError(): SnapshotReadError | undefined {
+    return this.#snapshots?.readError;
   }
 
   /** Resets the replica to an installed snapshot. The log is kept if it contains the snapshot's last entry. */

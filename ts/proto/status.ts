@@ -98,6 +98,8 @@ export interface NodeStatus {
   readonly damage?: DamageStatus;
   /** The node's replicas that do not vote or have no intact data. At most 32 are listed. Absent if there are none. */
   readonly replicaFaults?: readonly ReplicaFault[];
+  /** The snapshots that this node has failed to read, while another node waits for them. At most 32 are listed. */
+  readonly snapshotReadErrors?: readonly SnapshotReadError[];
   /** The shards that this node leads and that exceed a split limit but cannot be split. At most 32 are listed. */
   readonly blockedSplits?: readonly BlockedSplit[];
   /**
@@ -270,6 +272,16 @@ export interface DamageStatus {
   readonly replicasWithoutState: number;
   /** The replicas that have stopped, because their leader contradicts their committed entries. */
   readonly conflicts: readonly { readonly shard: number; readonly description: string }[];
+}
+
+/** The last failure of a node to read a snapshot from its own store. It is reported until a transfer succeeds. */
+export interface SnapshotReadError {
+  /** The id of the shard, or 1 for the meta group. */
+  readonly shard: number;
+  /** The id of the node that waits for the snapshot. */
+  readonly receiver: number;
+  /** The message of the error. */
+  readonly message: string;
 }
 
 /** A replica that does not vote, or has no intact data. */

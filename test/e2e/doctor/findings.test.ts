@@ -210,6 +210,7 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
   ['warning backup-unverified', diagnoseBackup({ ageMs: 0, ranges: [{ fromMs: 1, toMs: 1e10 }], nowMs: 1e10 })],
   ['ok backup-gap', diagnoseBackup({ gaps: [{ fromMs: 1, toMs: 2 }] })],
   ['warning check-overdue', diagnoseConsistency({ ageMs: 2_000 })],
+  ['warning snapshot-unreadable', diagnoseWith({ snapshotReadErrors: [{ shard: 1, receiver: 2, message: 'no' }] })],
   ['warning store-rebuilding', diagnoseWith({ damage: { replicasWithoutState: 1, conflicts: [] } })],
   [
     'critical store-damaged',

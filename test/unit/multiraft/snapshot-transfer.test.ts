@@ -368,6 +368,66 @@ describe('snapshot transfer', () => {
   });
 });
 
+describe('an error from reading a snapshot', () => {
+  const REPORT = { shard: 1, receiver: 2, message: 'injected' };
+
+  /** Fails a transfer after `frames` frames, and waits until it may be repeated. */
+  function failTransfer(harness = new SnapshotHarness(stateOf(6)), frames = 0): SnapshotHarness {
+    harness.sender.enqueue(2);
+    if (harness.requestedIndex === undefined) harness.needingSnapshot.add(2);
+    harness.run(frames);
+    harness.streams.nextError = new EraftError('ERAFT_IO', 'injected');
+    harness.run();
+    harness.time.runTo(2_000);
+    assert.deepEqual(harness.sender.readError, REPORT);
+    return harness;
+  }
+
+  for (const [step, frames] of Object.entries({ 'opening it': 0, 'reading a chunk': 4 }))
+    test(`is reported from a failure in ${step} until a later transfer is complete`, () => {
+      const harness = failTransfer(undefined, frames);
+      harness.requestSnapshotFor(2);
+      harness.run(4);
+      assert.deepEqual([harness.sender.readError, harness.completedFollowers], [REPORT, []]);
+      harness.run();
+      assert.deepEqual([harness.sender.readError, harness.completedFollowers], [undefined, [2]]);
+    });
+
+  test('is forgotten once the follower needs no snapshot from this replica', () => {
+    const harness = failTransfer();
+    harness.needingSnapshot.clear();
+    assert.equal(harness.sender.readError, undefined);
+    harness.run();
+    harness.requestSnapshotFor(2);
+    assert.equal(harness.sender.readError, undefined);
+  });
+
+  test('is reported for as long as a member without state asks for the snapshot', () => {
+    const harness = new SnapshotHarness(stateOf(6));
+    harness.requestedIndex = 1;
+    failTransfer(harness);
+    harness.requestedIndex = undefined;
+    assert.equal(harness.sender.readError, undefined);
+  });
+
+  test('is not reported while the follower is disconnected', () => {
+    const harness = failTransfer();
+    harness.disconnected.add(2);
+    harness.run();
+    assert.equal(harness.sender.readError, undefined);
+    harness.disconnected.clear();
+    assert.deepEqual(harness.sender.readError, REPORT);
+  });
+
+  test("is not reported for a failure of the follower's disk", () => {
+    const harness = new SnapshotHarness(stateOf(6));
+    (harness.followerStreams.get(2) ?? assert.fail()).nextError = new EraftError('ERAFT_IO', 'injected');
+    harness.requestSnapshotFor(2);
+    harness.run();
+    assert.deepEqual([harness.failedFollowers, harness.sender.readError], [[2], undefined]);
+  });
+});
+
 describe('snapshot receiver', () => {
   const message = {
     type: 'snapshot',

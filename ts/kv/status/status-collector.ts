@@ -121,9 +121,13 @@ export class StatusCollector {
     const vitals = isStopped ? undefined : this.#deps.vitals?.read();
     const { blockedSplits = [], blockedTransactions = [] } = isStopped ? {} : this.#deps.shardProblems();
     const replicaFaults = isStopped ? [] : this.#deps.cluster.replicaFaults.slice(0, REPLICA_FAULTS_LISTED_MAX);
+    const snapshotReadErrors = (isStopped ? [] : this.#deps.cluster.replicas)
+      .flatMap(({ snapshotReadError }) => snapshotReadError ?? [])
+      .slice(0, REPLICA_FAULTS_LISTED_MAX);
     return {
       ...this.localStatus(),
       ...(replicaFaults.length > 0 && { replicaFaults }),
+      ...(snapshotReadErrors.length > 0 && { snapshotReadErrors }),
       ...(blockedSplits.length > 0 && { blockedSplits }),
       ...(blockedTransactions.length > 0 && { blockedTransactions }),
       ...(vitals && { vitals }),

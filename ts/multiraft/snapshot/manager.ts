@@ -2,6 +2,7 @@ import { EraftError, type ErrorCode } from '../../base/errors.js';
 import { DEBUG_ASSERTIONS, invariant } from '../../base/invariant.js';
 import type { SnapshotFrame } from '../../proto/snapshot-frames.js';
 import type { SnapshotHeader } from '../../proto/snapshot-header.js';
+import type { SnapshotReadError } from '../../proto/status.js';
 import type { ReplicaId, SnapshotMessage } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 import type { SnapshotPosition } from '../../raft/ready.js';
@@ -92,6 +93,10 @@ export class SnapshotManager {
 
   get statusNote(): string | undefined {
     return this.#receiver.statusNote;
+  }
+
+  get readError(): SnapshotReadError | undefined {
+    return this.#sender.readError;
   }
 
   /** True if the replica still needs a snapshot for which its disk had no space. */

@@ -1,9 +1,11 @@
 import type { Clock, Random } from '../../base/clock.js';
+import type { EraftError } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';
 import type { Logger } from '../../base/logger.js';
 import { randomInitialId } from '../../proto/peer-frames.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import { encodeSnapshotChunk, encodeSnapshotOffer, type SnapshotAck } from '../../proto/snapshot-frames.js';
+import type { SnapshotReadError } from '../../proto/status.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 import type { Network } from '../../transport/network.js';
@@ -117,6 +119,8 @@ export class SnapshotSender {
   /** A follower gets no offer before the time `at`, unless the room on its disk grows beyond `roomBytes`. */
   readonly #retries = new Map<ReplicaId, { readonly at: number; readonly roomBytes: number }>();
   #lastTransferId: number;
+  /** The last error from reading a snapshot. It ends when a transfer completes, or `to` no longer waits for one. */
+  #readError: { readonly to: ReplicaId; readonly message: string } | undefined;
 
   constructor(options: SnapshotSenderOptions) {
     this.#options = options;
@@ -162,6 +166,23 @@ export class SnapshotSender {
   cannotSendTo(member: ReplicaId): boolean {
     const { applier, isQuarantined } = this.#options;
     return this.#retries.has(member) || isQuarantined() || applier.applied < this.#snapshotIndexMin(member);
+  }
+
+  /**
+   * The local error that keeps a member from receiving its snapshot. It is not reported while the member is
+   * disconnected, because no attempt then shows whether the cause persists.
+   */
+  get readError(): SnapshotReadError | undefined {
+    if (this.#readError === undefined) return undefined;
+    const { to, message } = this.#readError;
+    if (!this.#isWaiting(to) || !this.#isConnected(to)) return undefined;
+    return { shard: this.#options.group, receiver: nodeOf(to), message };
+  }
+
+  /** Returns whether the member needs a snapshot from this replica as its leader, or has asked it for one. */
+  #isWaiting(member: ReplicaId): boolean {
+    const { raft, requestedIndex } = this.#options;
+    return raft.needsSnapshot(member) || requestedIndex(member) !== undefined;
   }
 
   /** Queues a transfer to a follower. If there is one already, its snapshot is offered again. */
@@ -247,6 +268,7 @@ export class SnapshotSender {
     for (const [to, { at, roomBytes }] of this.#retries)
       if (at <= clock.now() || roomBytesOf(nodeOf(to)) > roomBytes) this.#retries.delete(to);
     this.logRetention.update(raft, limits.trailingLogBytes, clock.now(), this.#isGone);
+    if (this.#readError !== undefined && !this.#isWaiting(this.#readError.to)) this.#readError = undefined;
     if (this.#transfers.size === 0) return;
     for (const transfer of [...this.#transfers.values()]) {
       const isRequested = transfer.phase.kind !== 'delivered' && requestedIndex(transfer.to) !== undefined;
@@ -325,7 +347,7 @@ export class SnapshotSender {
     streams.open((error, opened) => {
       if (transfer.phase !== opening) {
         if (opened !== null) streams.close(opened.stream);
-      } else if (error !== null) this.#fail(transfer, error.message);
+      } else if (error !== null) this.#onReadFailed(transfer, error);
       else {
         transfer.lastProgressAt = clock.now();
         this.#offer(transfer, new OutgoingSnapshot(streams, opened));
@@ -377,7 +399,7 @@ export class SnapshotSender {
     if (!snapshotTraffic.allows(now) && !phase.snapshot.awaitsReceiver) transfer.lastProgressAt = now;
     phase.snapshot.readAhead((error) => {
       if (error === null) this.#sendChunks(transfer);
-      else this.#fail(transfer, error.message);
+      else this.#onReadFailed(transfer, error);
     });
   }
 
@@ -389,6 +411,7 @@ export class SnapshotSender {
     const { index, term } = snapshot.announcement;
     snapshot.close();
     this.#setPhase(transfer, { kind: 'delivered', snapshot });
+    this.#readError = undefined;
     this.#options.snapshotTraffic.sent += 1;
     this.#options.logger.info('a follower has received the whole snapshot', { ...this.#logFields(transfer.to), index });
     if (!this.#options.raft.needsSnapshot(transfer.to)) return; // the member has asked for it, and installs it by itself
@@ -406,6 +429,12 @@ export class SnapshotSender {
   #interrupt(transfer: Transfer): void {
     const { phase } = transfer;
     this.#setPhase(transfer, 'snapshot' in phase ? { ...phase, kind: 'interrupted' } : { kind: 'queued' });
+  }
+
+  /** A leader does not hand over for this reason: if all nodes had the same cause, the leadership would move forever. */
+  #onReadFailed(transfer: Transfer, { message }: EraftError): void {
+    this.#readError = { to: transfer.to, message };
+    this.#fail(transfer, message);
   }
 
   #fail(transfer: Transfer, reason: string): void {
