@@ -14,6 +14,7 @@ import { isJoint } from '../../proto/group-conf.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { DamageStatus } from '../../proto/status.js';
 import type { DamageRecord, Storage } from '../../storage/index.js';
+import { isUnhealthy } from '../disk-health.js';
 import type { Replica } from '../replica.js';
 import { nodesOfConf, replicaOnNode } from '../shards/shard-members.js';
 import { Confirmations, type ConfirmationsOptions } from './confirmations.js';
@@ -401,15 +402,23 @@ function discardSourcesOf(replica: Replica, id: number, node: number): DiscardSo
   };
 }
 
-/**
- * Returns whether a leader must keep its store. Its rebuild would wait for the commit of its last entry, which may need
- * a voter that accepts a snapshot only from the leader. A damaged voter is rebuilt from any peer, and may be waiting
- * for this node's discard in another group.
- */
+// SAFETY: a leader discards its store while it has uncommitted entries, and a voter needs a snapshot from it.
+// Claim:   the rebuild, which waits for the commit of the leader's last entry, does not wait for that snapshot.
+// Why:     the leader keeps its store unless it forms a quorum with undamaged voters that take its entries. They commit
+//          its whole log, and one of them can then lead. Waiting for a log without uncommitted entries instead would
+//          never end under constant writes. A damaged voter is no reason to wait: it is rebuilt from any peer, and may
+//          be waiting for this node's discard in another group.
+// Assumes: that quorum lasts until the entries are committed. Otherwise the rebuild may wait for the missing voter to
+//          return. No data is lost either way, because that depends only on the confirmations.
+// Tested:  test/sim/scenarios/stale-store.test.ts, test/sim/scenarios/quorum-after-refusal.test.ts
+/** Returns whether a leader must keep its store. */
 function mustSendSnapshotFirst(leader: Replica): boolean {
-  const { commitIndex, lastIndex, latestConf, damage } = leader;
+  const { replicaId, commitIndex, lastIndex, latestConf, damage } = leader;
   const needsLeader = (voter: number): boolean => leader.needsSnapshot(voter) && !damage.affects(voter);
-  return commitIndex < lastIndex && latestConf.allVoters.some(needsLeader);
+  const takesEntries = (voter: number): boolean =>
+    voter === replicaId || (leader.isCaughtUp(voter) && !isUnhealthy(leader.healthOf(voter)) && !damage.affects(voter));
+  if (commitIndex === lastIndex || !latestConf.allVoters.some(needsLeader)) return false;
+  return latestConf.voteResult(takesEntries) !== 'won';
 }
 
 function dataStateOf({ reason, isReadOnly, stopped }: DamageRecord, group: number): DataState {
