@@ -5,6 +5,8 @@ import { nodeOf } from '../proto/replica-ids.js';
 import { CoalescingTimer } from './coalescing-timer.js';
 import { ConsistencyChecker } from './consistency/checker.js';
 import type { ConfirmationsOptions } from './damage/confirmations.js';
+import { RepairSource } from './damage/repair-source.js';
+import { Scrubber } from './damage/scrubber.js';
 import { StaleStoreDetector } from './damage/stale-store.js';
 import { StoreRepair } from './damage/store-repair.js';
 import type { MultiRaftOptions } from './dependencies.js';
@@ -51,7 +53,7 @@ interface ComponentOptions extends MultiRaftOptions {
 export type Components = Readonly<ReturnType<typeof createComponents>>;
 
 export function createComponents(options: ComponentOptions) {
-  const confirmLocalCopy: ConfirmationsOptions['confirmLocalCopy'] = (request) => storeRepair.confirmCopy(request);
+  const confirmLocalCopy: ConfirmationsOptions['confirmLocalCopy'] = (request) => repairSource.confirmCopy(request);
   const shared = { ...createSharedComponents(options), confirmLocalCopy };
   const { storage, limits, scheduler, shardMap, isConnected } = shared;
   const nodeReports: NodeReports = new NodeReports({
@@ -92,11 +94,14 @@ export function createComponents(options: ComponentOptions) {
   const { checkIntervalMs } = limits;
   const staleStore = new StaleStoreDetector({ ...deps, links, progress: () => scheduler.progress });
   const lifecycle: ReplicaLifecycle = new ReplicaLifecycle(deps);
+  const scrubber = new Scrubber(deps);
   const storeRepair: StoreRepair = new StoreRepair({
     ...deps,
+    scrubber,
     staleStore,
     hasStoppedReplicas: () => lifecycle.hasStoppedReplicas,
   });
+  const repairSource: RepairSource = new RepairSource({ ...deps, scrubber, localStore: storeRepair });
   return {
     ...deps,
     partitionDetector,
@@ -108,6 +113,7 @@ export function createComponents(options: ComponentOptions) {
     slowLeaderDetector: new SlowLeaderDetector({ ...deps, links, hasBrokenLink }),
     lifecycle,
     storeRepair,
+    repairSource,
   };
 }
 

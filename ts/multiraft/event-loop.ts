@@ -240,10 +240,10 @@ export class EventLoop {
 
   /** Runs periodically, because a replica that lags may still address a peer after its removal. */
   #forgetRemovedPeers(now: number): void {
-    const { nodeId, admission, peerTable, outbox, quiescence, storeRepair } = this.#components;
+    const { nodeId, admission, peerTable, outbox, quiescence, repairSource } = this.#components;
     this.#nextForgetAt = now + FORGET_INTERVAL_MS;
     const isRemovedPeer = (node: number): boolean => node !== nodeId && isRemoved(admission.membership.conf, node);
-    for (const part of [admission, peerTable, outbox, quiescence, storeRepair]) part.forgetNodes(isRemovedPeer);
+    for (const part of [admission, peerTable, outbox, quiescence, repairSource]) part.forgetNodes(isRemovedPeer);
   }
 
   #onSplitsApplied(children: readonly SplitChild[]): void {

@@ -6,7 +6,7 @@ import type { Storage } from '../../storage/index.js';
 import type { Replica } from '../replica.js';
 import type { RequestTags } from '../request-tags.js';
 
-export interface ScrubberOptions {
+interface ScrubberOptions {
   readonly storage: Pick<Storage, 'damage'>;
   readonly tags: RequestTags;
   readonly clock: Clock;

@@ -1,35 +1,29 @@
-// docs/internals/store-repair.md describes this protocol.
+// The damaged node's role in docs/internals/store-repair.md. repair-source.ts has the role of its peers.
 
-import { toLatin1 } from '../../base/bytes.js';
-import { deleteKeys } from '../../base/objects.js';
-import type {
-  CopyConfirmation,
-  CopyRequest,
-  DamageNotice,
-  DamageReply,
-  DiscardSources,
-} from '../../proto/control-messages.js';
+import type { Logger } from '../../base/logger.js';
+import type { CopyConfirmation, DamageReply, DiscardSources } from '../../proto/control-messages.js';
 import { META_GROUP } from '../../proto/frame.js';
-import { isJoint } from '../../proto/group-conf.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { DamageStatus } from '../../proto/status.js';
 import type { DamageRecord, Storage } from '../../storage/index.js';
-import { isUnhealthy } from '../disk-health.js';
 import type { Replica } from '../replica.js';
-import { nodesOfConf, replicaOnNode } from '../shards/shard-members.js';
+import type { RequestTags } from '../request-tags.js';
 import { Confirmations, type ConfirmationsOptions } from './confirmations.js';
+import { discardSourcesOf } from './discard-sources.js';
 import { type DataState, NOTICE_LIFETIME_MS } from './replica-damage.js';
-import { Scrubber, type ScrubberOptions } from './scrubber.js';
+import type { Scrubber } from './scrubber.js';
 import type { StaleStoreDetector } from './stale-store.js';
 
 const NOTICE_INTERVAL_MS = NOTICE_LIFETIME_MS / 4;
-/** A node that is still asked to confirm its data after this time reads it again. */
-const SCRUB_LIFETIME_MS = 3_600_000;
 const SHARDS_LISTED_MAX = 32;
 
-interface StoreRepairOptions extends ScrubberOptions, ConfirmationsOptions {
+interface StoreRepairOptions extends ConfirmationsOptions {
   readonly storage: Pick<Storage, 'damage' | 'stateMachine' | 'hasUnreportedSplitChild'>;
+  readonly tags: RequestTags;
+  readonly logger: Logger;
+  readonly replicas: () => readonly Replica[];
   readonly find: (group: number) => Replica | undefined;
+  readonly scrubber: Scrubber;
   readonly staleStore: StaleStoreDetector;
   /** Returns whether the store has data of replicas that do not run, and for which no peer is asked here. */
   readonly hasStoppedReplicas: () => boolean;
@@ -52,22 +46,18 @@ type Phase =
 
 type ReceivedReply = DamageReply & { readonly node: number; readonly receivedAt: number };
 
-/** Replaces this node's damaged store with the data of its peers, and helps peers to do the same. */
+/** Replaces this node's damaged or stale store with the data of its peers. */
 export class StoreRepair {
   /** The number of stores that this process has discarded. */
   discardCount = 0;
   readonly #options: StoreRepairOptions;
-  readonly #scrubber: Scrubber;
   readonly #replies = new WeakMap<Replica, readonly ReceivedReply[]>();
-  /** The id of each peer's latest request to confirm this node's data for a discard. */
-  readonly #discardIds = new Map<number, number>();
   #record: DamageRecord;
   #phase: Phase;
   #nextNoticeAt = 0;
 
   constructor(options: StoreRepairOptions) {
     this.#options = options;
-    this.#scrubber = new Scrubber(options);
     this.#record = options.storage.damage.record();
     this.#phase = { kind: this.#record.missing.length > 0 ? 'rebuilding' : 'intact' };
     for (const replica of options.replicas()) this.onReplicaAdded(replica);
@@ -80,12 +70,8 @@ export class StoreRepair {
     this.#updateDataState(replica);
   }
 
-  forgetNodes(isRemoved: (id: number) => boolean): void {
-    deleteKeys(isRemoved, this.#discardIds);
-  }
-
   /** True from the first request for confirmations until the store is discarded. This node then confirms nothing. */
-  get #isDiscardPlanned(): boolean {
+  get isDiscardPlanned(): boolean {
     return this.#phase.kind === 'confirming' || this.#phase.kind === 'discarding';
   }
 
@@ -93,7 +79,7 @@ export class StoreRepair {
   get status(): DamageStatus | undefined {
     if (!this.#hasDamage) return undefined;
     const { reason, conflicts } = this.#record;
-    const ranges = [...this.#scrubber.damagedKeys].map(([shard, keys]) => ({ shard, keys }));
+    const ranges = [...this.#options.scrubber.damagedKeys].map(([shard, keys]) => ({ shard, keys }));
     const listedConflicts = Object.entries(conflicts).slice(0, SHARDS_LISTED_MAX);
     return {
       ...(reason !== null && { store: { reason, ranges: ranges.slice(0, SHARDS_LISTED_MAX) } }),
@@ -120,11 +106,7 @@ export class StoreRepair {
   #planDiscard(cause: Confirming['cause']): void {
     const confirmations = new Confirmations(this.#options, 'discard');
     this.#phase = { kind: 'confirming', cause, confirmations, sources: new Map() };
-    this.#restartRemovals();
-  }
-
-  /** A removal must rely on a confirmation that is later than the beginning of each discard (`RemovalGuard`). */
-  #restartRemovals(): void {
+    // A removal must rely on a confirmation that is later than the beginning of each discard (`RemovalGuard`).
     for (const replica of this.#options.replicas()) replica.removalGuard.restart();
   }
 
@@ -142,7 +124,7 @@ export class StoreRepair {
         reason: record.reason,
       });
       this.#planDiscard('damaged');
-      this.#scrubber.restart();
+      this.#options.scrubber.restart();
     }
     // After a restart, the entries that were applied so far might need the damaged rows.
     if (record.reason !== null) storage.stateMachine.flush();
@@ -153,7 +135,7 @@ export class StoreRepair {
   tick(now: number): void {
     const { replicas, logger } = this.#options;
     this.poll();
-    this.#scrubber.advance();
+    this.#options.scrubber.advance();
     this.#checkStaleness(now);
     if (this.#phase.kind === 'confirming') this.#advanceConfirming(this.#phase);
     if (this.#phase.kind === 'discarding' && !this.#phase.isSubmitted) this.#discard(this.#phase);
@@ -240,7 +222,7 @@ export class StoreRepair {
       phase.isSubmitted = false;
       if (error !== undefined) return;
       this.discardCount++;
-      this.#scrubber.damagedKeys.clear();
+      this.#options.scrubber.damagedKeys.clear();
       this.#phase = { kind: 'rebuilding' };
       this.poll();
     });
@@ -250,7 +232,7 @@ export class StoreRepair {
   #sendNotices(): void {
     const { clock, replicas, controlMessages } = this.#options;
     this.#nextNoticeAt = clock.now() + NOTICE_INTERVAL_MS;
-    const isDiscardPlanned = this.#isDiscardPlanned;
+    const isDiscardPlanned = this.isDiscardPlanned;
     for (const replica of replicas()) {
       this.#updateDataState(replica);
       const { damage, groupId: group } = replica;
@@ -280,31 +262,11 @@ export class StoreRepair {
     return this.#replies.get(replica)?.filter(({ receivedAt }) => receivedAt > oldest) ?? [];
   }
 
-  onControlMessage(node: number, message: DamageNotice | DamageReply): void {
-    const replica = this.#options.find(message.group);
+  onReply(node: number, reply: DamageReply): void {
+    const replica = this.#options.find(reply.group);
     if (replica === undefined) return;
-    if (message.type === 'damageNotice') this.#onNotice(node, replica, message);
-    else {
-      const others = this.#repliesTo(replica).filter((reply) => reply.node !== node);
-      this.#replies.set(replica, [...others, { ...message, node, receivedAt: this.#options.clock.now() }]);
-    }
-  }
-
-  #onNotice(node: number, replica: Replica, notice: DamageNotice): void {
-    this.poll();
-    replica.onDamageNotice(node, notice);
-    if (!this.#maySupply(node, replica)) return;
-    const { groupId: group, appliedIndex: index } = replica;
-    const isImpaired = !replica.damage.isIntact || undefined;
-    this.#options.controlMessages.send(node, { type: 'damageReply', group, index, isImpaired });
-  }
-
-  /** Returns whether `node` may replace its data with that of the local replica. */
-  #maySupply(node: number, { isQuarantined, appliedIndex, conf }: Replica): boolean {
-    if (isQuarantined || appliedIndex === 0) return false;
-    // In a dispute, the damaged replica may be the one that has the right data, so the operator has to choose.
-    const isChosen = conf.members.get(replicaOnNode(conf, node))?.rebuild?.from === this.#options.nodeId;
-    return conf.verdict?.isDisputed !== true || isChosen;
+    const others = this.#repliesTo(replica).filter((other) => other.node !== node);
+    this.#replies.set(replica, [...others, { ...reply, node, receivedAt: this.#options.clock.now() }]);
   }
 
   onConfirmation(confirmation: CopyConfirmation): void {
@@ -316,109 +278,6 @@ export class StoreRepair {
     if (phase.kind !== 'confirming' || message.id !== phase.confirmations.id) return;
     if (message.term >= (phase.sources.get(message.group)?.term ?? 0)) phase.sources.set(message.group, message);
   }
-
-  onCopyRequest(node: number, request: CopyRequest): void {
-    const { group, id, purpose } = request;
-    const replica = this.#options.find(group);
-    if (replica === undefined) return;
-    this.poll();
-    if (purpose === 'discard' && !this.#prepareForDiscard(node, id, replica)) return;
-    const confirmation = this.confirmCopy(request);
-    if (confirmation === undefined) return;
-    this.#options.controlMessages.send(node, confirmation);
-    replica.applyNow(); // if the confirmed index is too low, the peer asks again and needs a higher one
-  }
-
-  /**
-   * Returns undefined unless a member on this node has the group's data, in a store that is intact and will be kept.
-   */
-  confirmCopy({ group, id, purpose }: CopyRequest): CopyConfirmation | undefined {
-    const local = this.#options.find(group);
-    if (local === undefined || !local.damage.isIntact || local.isDiverged || this.#isDiscardPlanned) return undefined;
-    const { replicaId: replica, appliedIndex: index, conf, latestConf } = local;
-    const range = this.#options.storage.stateMachine.keyRange(group);
-    if (range === null || index === 0 || !conf.members.has(replica)) return undefined;
-    if (purpose === 'lastCopy' && !this.#scrubber.verify(local, id)) return undefined;
-    return {
-      type: 'copyConfirmation',
-      group,
-      id,
-      replica,
-      index,
-      end: toLatin1(range.end),
-      system: range.system,
-      ...nodesOfConf(latestConf),
-    };
-  }
-
-  /**
-   * Starts a scrub for a peer's discard, and sends `DiscardSources` if the replica leads. Returns true once this node
-   * has read all its data, after the peer's request first arrived. Reading only the requested shard would not suffice,
-   * because the shard may split in between.
-   */
-  #prepareForDiscard(node: number, id: number, replica: Replica): boolean {
-    const { clock, controlMessages } = this.#options;
-    const isNew = this.#discardIds.get(node) !== id;
-    this.#discardIds.set(node, id);
-    if (isNew) this.#restartRemovals();
-    if (isNew || clock.now() - (this.#scrubber.finishedAt ?? clock.now()) > SCRUB_LIFETIME_MS) this.#scrubber.restart();
-    const sources = discardSourcesOf(replica, id, node);
-    if (sources !== undefined) controlMessages.send(node, sources);
-    return this.#scrubber.finishedAt !== undefined && this.#maySupply(node, replica);
-  }
-}
-
-/**
- * Returns the leader's response to `node`, or undefined if the replica does not lead or has to commit an entry first.
- *
- * A damaged store accepts no snapshot. If a voter needs one, the leader may thus commit nothing until that voter has
- * discarded its store, and so responds without a commit. It responds to every node, not only to that voter, because two
- * nodes could otherwise wait for each other: each needs a snapshot in one group, and a response in the group in which
- * the other node needs a snapshot.
- *
- * Until this leader has committed an entry, an earlier leader's entry that ends a joint configuration might still
- * commit, and remove the outgoing voters. They are therefore not named as sources, unless `node` cannot have confirmed
- * its copy for their removal, or the removal cannot have begun. Any other removed replica would be retained.
- */
-function discardSourcesOf(replica: Replica, id: number, node: number): DiscardSources | undefined {
-  const { groupId: group, term, termStartIndex, commitIndex, latestConf, conf } = replica;
-  if (termStartIndex === undefined) return undefined;
-  const hasCommittedInTerm = commitIndex >= termStartIndex;
-  const needsSnapshot = (member: number): boolean => replica.needsSnapshot(member);
-  if (!hasCommittedInTerm && !latestConf.allVoters.some(needsSnapshot)) return undefined;
-  if (node === nodeOf(replica.replicaId) && mustSendSnapshotFirst(replica)) return undefined;
-  // A member that needs a snapshot lacks a compacted entry, and so any configuration after the committed one.
-  const mayQuorumHaveConf = latestConf.voteResult((voter) => !needsSnapshot(voter)) === 'won';
-  const mayHaveConfirmedEnd = isJoint(conf) || (mayQuorumHaveConf && !needsSnapshot(replicaOnNode(conf, node)));
-  const voters = hasCommittedInTerm || !mayHaveConfirmedEnd ? latestConf.allVoters : latestConf.voters;
-  const members = [...new Set([...voters, ...latestConf.learners])];
-  return {
-    type: 'discardSources',
-    group,
-    id,
-    term,
-    index: Math.max(1, Math.min(termStartIndex, commitIndex)),
-    members,
-  };
-}
-
-// SAFETY: a leader discards its store while it has uncommitted entries, and a voter needs a snapshot from it.
-// Claim:   the rebuild, which waits for the commit of the leader's last entry, does not wait for that snapshot.
-// Why:     the leader keeps its store unless it forms a quorum with undamaged voters that take its entries. They commit
-//          its whole log, and one of them can then lead. Waiting for a log without uncommitted entries instead would
-//          never end under constant writes. A damaged voter is no reason to wait: it is rebuilt from any peer, and may
-//          be waiting for this node's discard in another group.
-// Assumes: that quorum lasts until the entries are committed. Otherwise the rebuild may wait for the missing voter to
-//          return. No data is lost either way, because that depends only on the confirmations.
-// Tested:  test/sim/scenarios/stale-store.test.ts, test/sim/scenarios/quorum-after-refusal.test.ts
-/** Returns whether a leader must keep its store. */
-function mustSendSnapshotFirst(leader: Replica): boolean {
-  const { replicaId, commitIndex, lastIndex, latestConf, damage } = leader;
-  const needsLeader = (voter: number): boolean => leader.needsSnapshot(voter) && !damage.affects(voter);
-  const takesEntries = (voter: number): boolean =>
-    voter === replicaId || (leader.isCaughtUp(voter) && !isUnhealthy(leader.healthOf(voter)) && !damage.affects(voter));
-  if (commitIndex === lastIndex || !latestConf.allVoters.some(needsLeader)) return false;
-  return latestConf.voteResult(takesEntries) !== 'won';
 }
 
 function dataStateOf({ reason, isReadOnly, stopped }: DamageRecord, group: number): DataState {

@@ -239,11 +239,12 @@ export class PeerEvents implements NetworkHandler {
   }
 
   #onReplicaControlMessage(from: number, message: ControlMessage): void {
-    const { storeRepair, consistencyChecker, scheduler, service, lifecycle } = this.#options;
+    const { storeRepair, repairSource, consistencyChecker, scheduler, service, lifecycle } = this.#options;
     const { type } = message;
     if (type === 'termStart') this.#onTermStart(from, message);
-    else if (type === 'damageNotice' || type === 'damageReply') storeRepair.onControlMessage(from, message);
-    else if (type === 'copyRequest') storeRepair.onCopyRequest(from, message);
+    else if (type === 'damageNotice') repairSource.onNotice(from, message);
+    else if (type === 'damageReply') storeRepair.onReply(from, message);
+    else if (type === 'copyRequest') repairSource.onCopyRequest(from, message);
     else if (type === 'copyConfirmation') this.#onCopyConfirmation(from, message);
     else if (type === 'discardSources') storeRepair.onDiscardSources(message);
     else if (type === 'replicaTask' || type === 'replicaTaskReport') consistencyChecker.onControlMessage(from, message);
