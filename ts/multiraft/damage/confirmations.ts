@@ -90,15 +90,22 @@ export class Confirmations {
     this.#byGroup.set(confirmation.group, [...others, { ...confirmation, receivedAt: this.#options.clock.now() }]);
   }
 
-  /**
-   * Returns whether all keys of the local replica are confirmed. That takes a confirmation for which `accepts` returns
-   * true, and one for each shard that the confirming replica has split off but the local replica has not.
-   */
+  /** Returns whether `accepts` returns true for a confirmation that covers all keys of the local replica. */
   coversLocalRange(group: number, accepts: (confirmation: CopyConfirmation) => boolean): boolean {
+    return this.#unexpiredOf(group).some((each) => accepts(each) && this.#hasAllLocalKeys(each));
+  }
+
+  /** Returns the confirmations that cover all keys of the local replica. */
+  coveringLocalRange(group: number): readonly CopyConfirmation[] {
+    return this.#unexpiredOf(group).filter((each) => this.#hasAllLocalKeys(each));
+  }
+
+  /** Each shard that only the confirming replica has split off needs a confirmation too. */
+  #hasAllLocalKeys(confirmation: CopyConfirmation): boolean {
     // For a shard that was split off, any confirmation will do. Every replica of that shard is newer than the local
     // data, which precedes the split, and no deletion of such a replica relies on this node's data.
     const isConfirmed = (shard: ShardDescriptor) => this.ofShard(shard).length > 0;
-    return this.#unexpiredOf(group).some((each) => accepts(each) && this.#splitOff(each)?.every(isConfirmed) === true);
+    return this.#splitOff(confirmation)?.every(isConfirmed) === true;
   }
 
   /** Returns the confirmations that cover the whole key range which the shard map has for the shard. */

@@ -9,6 +9,7 @@ import type { DamageRecord, Storage } from '../../storage/index.js';
 import type { Replica } from '../replica.js';
 import type { RequestTags } from '../request-tags.js';
 import { Confirmations, type ConfirmationsOptions } from './confirmations.js';
+import { discardBlocker, type ReplicaFacts, type StoreFacts } from './discard-decision.js';
 import { discardSourcesOf } from './discard-sources.js';
 import { type DataState, NOTICE_LIFETIME_MS } from './replica-damage.js';
 import type { Scrubber } from './scrubber.js';
@@ -149,7 +150,7 @@ export class StoreRepair {
   #advanceConfirming(phase: Confirming): void {
     const { replicas, logger } = this.#options;
     const { confirmations, cause } = phase;
-    if (this.#mayDiscard(phase)) {
+    if (discardBlocker(this.#storeFacts(phase)) === undefined) {
       logger.warn(`discarding the ${cause} store, because peers have all its data`, { event: 'store-discarded' });
       this.#phase = { kind: 'discarding', isSubmitted: false };
     } else if (confirmations.startRound())
@@ -171,45 +172,29 @@ export class StoreRepair {
     if (replica.damage.hasUsableState) replica.damage.setState(dataStateOf(this.#record, replica.groupId));
   }
 
-  // SAFETY: the store is deleted, although most of it is readable.
-  // Claim:   no data is lost that the cluster had before, and Raft's guarantees are unaffected.
-  // Why:     for each replica, a peer has read its own whole store since this discard was planned, and confirms a state
-  //          from which this node's log continues: the log is never compacted past the flushed index (safety rule 5).
-  //          Terms, votes and entries are in the WAL, and tombstones in the damage file, which are both kept.
-  // Assumes: that peer's data survives until it has sent a snapshot. `Confirmations` shows that no step deletes it.
-  // Tested:  test/sim/scenarios/store-damage.test.ts, test/sim/scenarios/last-intact-replica.test.ts
-  #mayDiscard(phase: Confirming): boolean {
+  #storeFacts(phase: Confirming): StoreFacts {
     const { storage, replicas, hasStoppedReplicas } = this.#options;
-    if (hasStoppedReplicas() || replicas().some((replica) => replica.isInstallingSnapshot)) return false;
-    const isConfirmed = replicas().every((replica) => !hasHadState(replica) || this.#isReplaceable(replica, phase));
-    // Splits run on another thread. The keys of a new child are in no replica's range until the child is reported.
-    return isConfirmed && !storage.hasUnreportedSplitChild();
+    const replicaFacts = replicas().map((replica) => this.#replicaFacts(replica, phase));
+    // Splits run on another thread, so this must be read after the key ranges with which the copies were compared.
+    const hasUnreportedSplitChild = storage.hasUnreportedSplitChild();
+    return { replicas: replicaFacts, hasStoppedReplicas: hasStoppedReplicas(), hasUnreportedSplitChild };
   }
 
-  // SAFETY: this node confirms its copy, so that the leader may remove peer P. It then finds damage, and P confirms its
-  // own copy for the discard. Each step would delete the copy on which the other relies.
-  // Claim:   a discard relies on P only if a removal of P needs a confirmation from after the discard was planned.
-  // Why:     the leader forgets its confirmations before it sends `DiscardSources`, so a removal is either proposed
-  //          already, and P is not listed, or starts again. An earlier leader's proposal cannot commit any more. A
-  //          later leader has no confirmation from this node, whose term would otherwise be higher. A replica that has
-  //          no entry since its split does not wait for a leader, because its group may have no quorum until other
-  //          nodes are rebuilt. No removal can rely on that replica: a leader accepts only the confirmation of a
-  //          replica that has an entry of the leader's term.
-  // Assumes: the leader has committed an entry in its term. `discardSourcesOf` describes the one exception.
-  // Tested:  test/sim/scenarios/last-intact-replica.test.ts
-  #isReplaceable(replica: Replica, { confirmations, sources }: Confirming): boolean {
-    const { groupId, conf, confIndex, lastIndex, term, damage } = replica;
-    if (damage.hasConflict) return false;
-    const flushedIndex = this.#options.storage.stateMachine.flushedIndex(groupId);
-    const continuesInLog = ({ index }: CopyConfirmation) =>
-      index >= Math.max(replica.status().firstIndex - 1, flushedIndex);
-    if (conf.isInherited && lastIndex === confIndex) return confirmations.coversLocalRange(groupId, continuesInLog);
-    // Without a leader, the peer may never reach the end of this log.
-    const named = discardSourcesOf(replica, confirmations.id, this.#options.nodeId) ?? sources.get(groupId);
-    if (named === undefined || named.term < term || replica.leader === 0) return false;
-    const isNamed = ({ replica: member, index }: CopyConfirmation) =>
-      named.members.includes(member) && index >= named.index;
-    return confirmations.coversLocalRange(groupId, (copy) => isNamed(copy) && continuesInLog(copy));
+  #replicaFacts(replica: Replica, { confirmations, sources }: Confirming): ReplicaFacts {
+    const { storage, nodeId } = this.#options;
+    const { groupId } = replica;
+    return {
+      isInstallingSnapshot: replica.isInstallingSnapshot,
+      hasHadState: hasHadState(replica),
+      hasConflict: replica.damage.hasConflict,
+      hasNoEntrySinceSplit: replica.conf.isInherited === true && replica.lastIndex === replica.confIndex,
+      term: replica.term,
+      hasLeader: replica.leader !== 0,
+      compactedIndex: replica.status().firstIndex - 1,
+      flushedIndex: storage.stateMachine.flushedIndex(groupId),
+      sources: discardSourcesOf(replica, confirmations.id, nodeId) ?? sources.get(groupId),
+      copies: confirmations.coveringLocalRange(groupId),
+    };
   }
 
   #discard(phase: Phase & { kind: 'discarding' }): void {

@@ -1,0 +1,101 @@
+// The decision to delete this node's store, as a pure function. `StoreRepair` collects the facts on each tick, from the
+// moment at which it has planned the discard and has begun to ask its peers for confirmations.
+
+import type { DiscardSources } from '../../proto/control-messages.js';
+import type { ReplicaId } from '../../raft/messages.js';
+
+export interface StoreFacts {
+  /** The replicas that run on this node. */
+  readonly replicas: readonly ReplicaFacts[];
+  /** True if the store has data of replicas that do not run, and for which no peer is asked. */
+  readonly hasStoppedReplicas: boolean;
+  /** True if a split has taken keys from one of `replicas`, and the new shard is not among them yet. */
+  readonly hasUnreportedSplitChild: boolean;
+}
+
+export interface ReplicaFacts {
+  readonly isInstallingSnapshot: boolean;
+  /** False for a new shard replica that still waits for its first snapshot. */
+  readonly hasHadState: boolean;
+  /** True if a leader has contradicted entries that this replica knows to be committed. */
+  readonly hasConflict: boolean;
+  /** True if a split has created the replica, and its log has received no entry since. */
+  readonly hasNoEntrySinceSplit: boolean;
+  readonly term: number;
+  /** Whether the replica knows a leader of `term`. */
+  readonly hasLeader: boolean;
+  /** The local log has all entries after this index. */
+  readonly compactedIndex: number;
+  /** The last applied index that is durable in the store. The log may be compacted up to it at any time. */
+  readonly flushedIndex: number;
+  /** The response to this discard from the leader of the highest term, which may be this replica. */
+  readonly sources: Pick<DiscardSources, 'term' | 'index' | 'members'> | undefined;
+  /**
+   * The copies that peers have confirmed for this discard, with their applied indexes. Each confirmation is recent, was
+   * sent after a scrub, and covers all keys of this replica, if necessary together with those of newer shards.
+   */
+  readonly copies: readonly { readonly replica: ReplicaId; readonly index: number }[];
+}
+
+/** A reason to keep the store. */
+export type DiscardBlocker =
+  | 'stoppedReplica'
+  | 'unreportedSplit'
+  | 'installingSnapshot'
+  | 'conflict'
+  | 'noCopy'
+  | 'copyBehindLog'
+  | 'noLeader'
+  | 'noSourcesInTerm'
+  | 'copyNotNamed';
+
+// SAFETY: the store is deleted, although most of it is readable.
+// Claim:   no data is lost that the cluster had before, and Raft's guarantees are unaffected.
+// Why:     for each replica, a peer has read its own whole store since this discard was planned, and confirms a state
+//          from which this node's log continues: the log is never compacted past the flushed index (safety rule 5).
+//          Terms, votes and entries are in the WAL, and tombstones in the damage file, which are both kept.
+// Assumes: that peer's data survives until it has sent a snapshot. `Confirmations` shows that no step deletes it.
+// Tested:  test/unit/multiraft/discard-decision.test.ts, test/sim/scenarios/store-damage.test.ts,
+//          test/sim/scenarios/last-intact-replica.test.ts
+/** Returns the first reason to keep the store, or undefined if it may be deleted now. */
+export function discardBlocker(store: StoreFacts): DiscardBlocker | undefined {
+  // In these two cases, the store has keys that belong to no running replica, and that no peer has confirmed.
+  if (store.hasStoppedReplicas) return 'stoppedReplica';
+  if (store.hasUnreportedSplitChild) return 'unreportedSplit';
+  return store.replicas.map(replicaBlocker).find((blocker) => blocker !== undefined);
+}
+
+function replicaBlocker(replica: ReplicaFacts): DiscardBlocker | undefined {
+  if (replica.isInstallingSnapshot) return 'installingSnapshot';
+  if (!replica.hasHadState) return undefined;
+  // The replica may have the only copy of acknowledged writes.
+  if (replica.hasConflict) return 'conflict';
+  if (replica.copies.length === 0) return 'noCopy';
+  // A copy, followed by the entries of the local log, must yield everything that the store has.
+  const indexMin = Math.max(replica.compactedIndex, replica.flushedIndex);
+  const copies = replica.copies.filter(({ index }) => index >= indexMin);
+  if (copies.length === 0) return 'copyBehindLog';
+  return leaderBlocker(replica, copies);
+}
+
+// SAFETY: this node confirms its copy, so that the leader may remove peer P. It then finds damage, and P confirms its
+// own copy for the discard. Each step would delete the copy on which the other relies.
+// Claim:   a discard relies on P only if a removal of P needs a confirmation from after the discard was planned.
+// Why:     the leader forgets its confirmations before it sends `DiscardSources`, so a removal is either proposed
+//          already, and P is not listed, or starts again. An earlier leader's proposal cannot commit any more. A
+//          later leader has no confirmation from this node, whose term would otherwise be higher. A replica that has
+//          no entry since its split does not wait for a leader, because its group may have no quorum until other
+//          nodes are rebuilt. No removal can rely on that replica: a leader accepts only the confirmation of a
+//          replica that has an entry of the leader's term.
+// Assumes: the leader has committed an entry in its term. discard-sources.ts describes the one exception.
+// Tested:  test/unit/multiraft/discard-decision.test.ts, test/sim/scenarios/last-intact-replica.test.ts
+/** Returns undefined if the discard may rely on one of `copies`, because the group will keep it. */
+function leaderBlocker(replica: ReplicaFacts, copies: ReplicaFacts['copies']): DiscardBlocker | undefined {
+  const { sources } = replica;
+  if (replica.hasNoEntrySinceSplit) return undefined;
+  // Without a leader, the peer may never reach the end of this log, which its snapshot has to cover.
+  if (!replica.hasLeader) return 'noLeader';
+  if (sources === undefined || sources.term < replica.term) return 'noSourcesInTerm';
+  const isNamed = copies.some((copy) => sources.members.includes(copy.replica) && copy.index >= sources.index);
+  return isNamed ? undefined : 'copyNotNamed';
+}
