@@ -47,7 +47,7 @@ fn bit_rot_is_always_detected_and_is_determined_by_its_seed() {
         assert!(description.contains(FIRST_WAL_SEGMENT), "{description}");
         assert_eq!(
             dir.open_error().code,
-            ErrorCode::DataDamaged,
+            ErrorCode::LogLost,
             "seed {seed}: {description}"
         );
         assert_eq!(
