@@ -57,6 +57,12 @@ export declare class Engine {
    * `setMembershipRecord`. Throws ERAFT_DATA_MISSING if the disk has no data directory.
    */
   static readMemoryDiskMembership(name: string): Uint8Array
+  /** Returns the CRC32C of each file on an in-memory disk, by path. Omits RocksDB's files. */
+  static readMemoryDiskChecksums(name: string): Record<string, number>
+  /** Like `crash`, for an in-memory disk that no engine has open. */
+  static crashMemoryDisk(name: string, seed: number): void
+  /** Like `failOperation`, for an in-memory disk that need not be open. */
+  static failMemoryDiskOperation(name: string, n: number, kind: 'error' | 'full' | 'short' | 'power-loss'): void
   /**
    * Limits an in-memory disk's WAL files and its RocksDB tables to `bytes` each, or removes the
    * limit.

@@ -1,5 +1,6 @@
 // Named in-memory disks with fault injection, for the simulator. A disk holds one node's data directory. It outlives
 // the node that opens it, so a simulated node can crash and restart with its data.
+import type { DiskFault } from '../../ts/storage/index.js';
 import { callNative, loadAddon } from '../../ts/storage/native.js';
 
 /**
@@ -21,6 +22,21 @@ export function copyMemoryDisk(from: string, to: string): void {
  */
 export function readMemoryDiskMembership(name: string): Uint8Array {
   return callNative(() => loadAddon().Engine.readMemoryDiskMembership(name));
+}
+
+/** Returns a checksum of each file on an in-memory disk, by path. Omits RocksDB's files. */
+export function readMemoryDiskChecksums(name: string): Readonly<Record<string, number>> {
+  return callNative(() => loadAddon().Engine.readMemoryDiskChecksums(name));
+}
+
+/** Simulates a power failure of a closed in-memory disk. `seed` selects the unsynced writes that survive. */
+export function crashMemoryDisk(name: string, seed: number): void {
+  callNative(() => loadAddon().Engine.crashMemoryDisk(name, seed));
+}
+
+/** Injects `fault` into the n-th file operation from now. The disk need not be open. */
+export function failMemoryDiskOperation(name: string, n: number, fault: DiskFault): void {
+  callNative(() => loadAddon().Engine.failMemoryDiskOperation(name, n, fault));
 }
 
 /**

@@ -1,6 +1,7 @@
 //! The JavaScript class `Engine`. The doc comments become native/index.d.ts.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::path::Path;
 use std::sync::{Arc, Weak};
@@ -134,6 +135,36 @@ impl Engine {
     #[napi(catch_unwind)]
     pub fn read_memory_disk_membership(name: String) -> Result<Uint8Array> {
         Ok(Uint8Array::new(engine::memory_membership_record(&name)?))
+    }
+
+    /// Returns the CRC32C of each file on an in-memory disk, by path. Omits RocksDB's files.
+    #[napi(catch_unwind)]
+    pub fn read_memory_disk_checksums(name: String) -> Result<BTreeMap<String, u32>> {
+        Ok(engine::memory_file_checksums(&name)?)
+    }
+
+    /// Like `crash`, for an in-memory disk that no engine has open.
+    #[napi(catch_unwind)]
+    pub fn crash_memory_disk(name: String, seed: f64) -> Result<()> {
+        Ok(engine::crash_memory_disk(&name, to_u64("seed", seed)?)?)
+    }
+
+    /// Like `failOperation`, for an in-memory disk that need not be open.
+    #[napi(
+        catch_unwind,
+        ts_args_type = "name: string, n: number, kind: 'error' | 'full' | 'short' | 'power-loss'"
+    )]
+    pub fn fail_memory_disk_operation(name: String, n: f64, kind: String) -> Result<()> {
+        let fault = match kind.as_str() {
+            "error" => Fault::Error,
+            "full" => Fault::Full,
+            "short" => Fault::Short,
+            "power-loss" => Fault::PowerLoss,
+            other => return Err(bad_request(format!("unknown fault kind '{other}'"))),
+        };
+        let files = engine::memory_files(&name)?;
+        files.fail_at(files.operation_count() + to_u64("n", n)?.max(1), fault);
+        Ok(())
     }
 
     /// Limits an in-memory disk's WAL files and its RocksDB tables to `bytes` each, or removes the
@@ -381,16 +412,7 @@ impl Engine {
         ts_args_type = "n: number, kind: 'error' | 'full' | 'short' | 'power-loss'"
     )]
     pub fn fail_operation(&self, n: f64, kind: String) -> Result<()> {
-        let fault = match kind.as_str() {
-            "error" => Fault::Error,
-            "full" => Fault::Full,
-            "short" => Fault::Short,
-            "power-loss" => Fault::PowerLoss,
-            other => return Err(bad_request(format!("unknown fault kind '{other}'"))),
-        };
-        let files = engine::memory_files(&self.handle.engine().memory_disk()?)?;
-        files.fail_at(files.operation_count() + to_u64("n", n)?.max(1), fault);
-        Ok(())
+        Self::fail_memory_disk_operation(self.handle.engine().memory_disk()?, n, kind)
     }
 
     /// On the handle from `open`, closes the engine for all handles. On a handle from `attach`,

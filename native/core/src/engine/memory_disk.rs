@@ -11,8 +11,9 @@ use parking_lot::Mutex;
 use super::data_dir::{IDENTITY_FILE, STORE_DIR};
 use super::error::{EngineError, ErrorCode};
 use super::incarnations::StoredIncarnations;
+use super::os_error::io_error;
 use crate::store::MemoryDisk;
-use crate::sys::{FileSystem, MemoryFileSystem, RealFileSystem};
+use crate::sys::{self, FileSystem, MemoryFileSystem, RealFileSystem};
 
 /// One disk, in two parts. `store` holds only RocksDB's files. `files` holds all others, including
 /// the WAL.
@@ -108,6 +109,16 @@ pub fn memory_membership_record(name: &str) -> Result<Vec<u8>, EngineError> {
     let dir = find_data_dir(name, &files)?;
     let stored = StoredIncarnations::read(&files, &dir)?;
     Ok(stored.or_empty().membership_record)
+}
+
+/// Returns the CRC32C of each file outside RocksDB, by path.
+pub fn memory_file_checksums(name: &str) -> Result<BTreeMap<String, u32>, EngineError> {
+    let files = disk(name)?.files.clean_copy(); // a copy has no injected faults
+    let checksum_of = |path: PathBuf| {
+        let bytes = sys::read_file(&files, &path).map_err(|e| io_error(&path, &e))?;
+        Ok((path.display().to_string(), crc32c::crc32c(&bytes)))
+    };
+    files.paths().into_iter().map(checksum_of).collect()
 }
 
 fn find_data_dir(name: &str, files: &MemoryFileSystem) -> Result<PathBuf, EngineError> {

@@ -80,8 +80,8 @@ pub use self::incarnations::{INCARNATIONS_FILE, Incarnations, StoredIncarnations
 pub use self::inspect::inspect_files;
 pub use self::leases::LeaseCheck;
 pub use self::memory_disk::{
-    copy_memory_disk, crash_memory_disk, delete_memory_disk, limit_memory_disk, memory_files,
-    memory_membership_record, memory_store,
+    copy_memory_disk, crash_memory_disk, delete_memory_disk, limit_memory_disk,
+    memory_file_checksums, memory_files, memory_membership_record, memory_store,
 };
 pub use self::open::GroupRecovery;
 pub use self::options::{Compression, Options};
