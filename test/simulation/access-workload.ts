@@ -46,7 +46,7 @@ interface UserConnection {
 }
 
 export interface AccessWorkloadDeps extends WorkloadDeps {
-  /** Returns whether the node's disk has ever lost data, which may have included a revocation. */
+  /** Returns whether the node's disk has lost data, which may have included a revocation. */
   readonly hasLostData: (node: SimulatedNode) => boolean;
 }
 

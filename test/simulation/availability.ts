@@ -67,7 +67,7 @@ export class Availability {
     const { faultBudget, copies } = this.#deps;
     if (faultBudget.isShardLost(group.group)) return 'quorum-destroyed';
     if (!this.#hasQuorum(group, this.#deps.nodes)) return 'no-quorum-of-intact-logs';
-    const holders = copies.intactHoldersOf(group).filter((node) => this.#hasIntactLog(group, node));
+    const holders = copies.intactHoldersOf(group).filter((node) => this.#runsWithIntactLog(node));
     if (holders.length === 0) return 'no-intact-copy-running';
     return holders.every((node) => isOutdated(group, node)) ? 'intact-copy-outdated' : undefined;
   }
@@ -157,16 +157,13 @@ export class Availability {
     const [latest] = group.runningReplicas.toSorted(
       (a, b) => (b.termAt(b.lastIndex) ?? 0) - (a.termAt(a.lastIndex) ?? 0) || b.lastIndex - a.lastIndex,
     );
-    const canVote = (id: ReplicaId) => among.some((node) => node.id === nodeOf(id) && this.#hasIntactLog(group, node));
+    const canVote = (id: ReplicaId) => among.some((node) => node.id === nodeOf(id) && this.#runsWithIntactLog(node));
     const confs = [committed && new RaftConfiguration(confStateOf(committed)), latest?.latestConf];
     return confs.every((conf) => conf === undefined || conf.voteResult(canVote) === 'won');
   }
 
-  /** Log repair restores only the meta group. The node's shard replicas stay lost until each shard replaces them. */
-  #hasIntactLog({ group }: GroupChecker, node: SimulatedNode): boolean {
-    const { faultBudget } = this.#deps;
-    if (!node.running || faultBudget.isLost(node)) return false;
-    return !faultBudget.wasEverLost(node) || node.multiRaft?.find(group) !== undefined;
+  #runsWithIntactLog(node: SimulatedNode): boolean {
+    return node.running && !this.#deps.faultBudget.isLost(node);
   }
 }
 

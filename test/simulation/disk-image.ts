@@ -128,11 +128,6 @@ export class DiskImage {
   /** The durable log, in the same layout as `log`. */
   durable: EntryHeader[] = [];
   durableHardState: HardState = EMPTY_HARD_STATE;
-  /**
-   * Every entry ever submitted, keyed by `index/term`. When recovery truncates a corrupt log, it may discard the write
-   * that replaced an entry, so that the replaced entry reappears.
-   */
-  #everSubmitted = new Map<string, EntryHeader>();
   /** The submissions that are not durable yet, oldest first. */
   #pending: WalSubmission[] = [];
   /** The entries that the snapshot being installed covers. Null if no installation is in progress. */
@@ -149,7 +144,6 @@ export class DiskImage {
     copy.hardState = this.hardState;
     copy.durable = [...this.durable];
     copy.durableHardState = this.durableHardState;
-    copy.#everSubmitted = new Map(this.#everSubmitted);
     copy.#pending = [...this.#pending];
     copy.#pendingSnapshot = this.#pendingSnapshot;
     copy.#isUnsyncedSplitChild = this.#isUnsyncedSplitChild;
@@ -170,10 +164,7 @@ export class DiskImage {
   }
 
   submit(submission: WalSubmission): void {
-    for (const header of submission.headers) {
-      truncateAndAppend(this.log, header);
-      this.#everSubmitted.set(`${header.index}/${header.term}`, header);
-    }
+    for (const header of submission.headers) truncateAndAppend(this.log, header);
     if (submission.hardState !== null) this.hardState = submission.hardState;
     this.#pending.push(submission);
   }
@@ -217,29 +208,6 @@ export class DiskImage {
 
   abortInstall(): void {
     this.#pendingSnapshot = null;
-  }
-
-  /**
-   * Returns the image of a log that recovery truncated at a corruption: the surviving prefix and the recovered hard
-   * state.
-   */
-  truncatedAtCorruption(recovered: RecoveredLog): DiskImage {
-    const { lastIndex, compactedIndex, term, vote, commit } = recovered;
-    const image = new DiskImage();
-    image.#everSubmitted = this.#everSubmitted;
-    // Startup completes an interrupted snapshot installation, even if the log is corrupt.
-    const wasInstalled = this.#pendingSnapshot?.[compactedIndex - 1]?.term === recovered.compactedTerm;
-    const baseLog = wasInstalled ? (this.#pendingSnapshot ?? []) : this.log;
-    image.log = baseLog.slice(0, Math.min(compactedIndex, lastIndex));
-    for (let index = image.log.length + 1; index <= lastIndex; index++) {
-      const header = this.#everSubmitted.get(`${index}/${termOf(recovered, index)}`);
-      if (header === undefined) break; // never submitted: checkAndReset() reports it
-      image.log.push(header);
-    }
-    image.durable = [...image.log];
-    image.hardState = { term, vote, commit };
-    image.durableHardState = image.hardState;
-    return image;
   }
 
   hasDurable(index: number, term: number): boolean {

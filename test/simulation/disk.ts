@@ -1,17 +1,18 @@
 // A node's in-memory disk, which outlives its processes, and the faults that can be injected into it.
 //
-// - Bit rot flips bits in the log. The node must detect that, and repair its log.
+// - Bit rot flips bits in the log. The node must detect that, and refuse to start.
 // - A rollback replaces the data directory with an older copy. The node can notice that, because its peers remember an
-//   incarnation that the copy lacks.
+//   incarnation that the copy lacks. It must then stop, and refuse all later starts.
 // - A wipe replaces the disk with an empty one.
 
 import { Incarnations } from '../../ts/multiraft/membership/incarnations.js';
-import { confStateOf, decodeGroupConf } from '../../ts/proto/group-conf.js';
-import { deleteMemoryDisk, type GroupRecovery, type Storage } from '../../ts/storage/index.js';
+import { deleteMemoryDisk, type Storage } from '../../ts/storage/index.js';
 import {
   copyMemoryDisk,
   corruptMemoryDisk,
+  crashMemoryDisk,
   injectStoreFailures,
+  readMemoryDiskChecksums,
   readMemoryDiskMembership,
   setMemoryDiskCapacity,
 } from '../support/memory-disks.js';
@@ -24,6 +25,7 @@ interface DirectoryCopy {
   readonly replicas: ReturnType<ReplicaTracker['copy']>;
   /** How many incarnations the node had when the copy was made. */
   readonly incarnationCount: number;
+  readonly bitRot: string;
 }
 
 export abstract class SimulatedDisk {
@@ -36,12 +38,12 @@ export abstract class SimulatedDisk {
   diskSpace: DiskSpace | undefined;
   /** True once the node has chosen to discard its store after its disk was nearly full. */
   hasDiscardedForSpace = false;
-  /** Describes where bits were flipped in acknowledged data. Empty without bit rot, and once log repair has begun. */
+  /** Describes where bits were flipped in acknowledged data. Empty without bit rot. */
   bitRot = '';
-  /** Whether the log was corrupted or rolled back, and log repair has not finished. */
-  repairing = false;
-  /** Whether the data directory was rolled back to an older copy, and the node has not detected it yet. */
-  hasUndetectedRollback = false;
+  /** Whether the data directory was replaced with an older copy. */
+  wasRolledBack = false;
+  /** Whether that copy lacks an incarnation of the node, by which its peers can tell. */
+  hasLostIncarnation = false;
   readonly #name: string;
   /** The number of the in-memory disk in use. A wipe or a rollback switches to another one. */
   #currentDisk = 0;
@@ -50,8 +52,6 @@ export abstract class SimulatedDisk {
   #directoryId = '';
   /** The ids of the node's incarnations, oldest first. */
   readonly #incarnations: string[] = [];
-  /** The incarnations that a rollback erased from the data directory. Peers may still remember them. */
-  #lostIncarnations: readonly string[] = [];
   #savedCopy: DirectoryCopy | null = null;
 
   /** @param name - A name that is unique within the test process. */
@@ -68,36 +68,30 @@ export abstract class SimulatedDisk {
     return `${this.#name}-${disk}`;
   }
 
-  /**
-   * Called when a process has opened the storage. Works out whether the node has detected injected bit rot or a
-   * rollback.
-   */
-  protected onOpened(storage: Storage, initialVoters: readonly number[]): void {
-    const { identity, incarnations } = storage;
-    const groups = storage.recoveredGroups();
-    // Recovery marks a group as `damaged` if it may have lost acknowledged entries or a vote.
-    const isCorrupt = groups.some(({ damaged }) => damaged !== undefined);
-    const foundBitRot = isCorrupt && this.bitRot !== '';
-    const { bitRot } = this;
-    if (foundBitRot) {
-      this.bitRot = '';
-      this.repairing = true;
-    }
-    this.#directoryId = identity.directoryId;
-    this.#incarnations.push(incarnations.current);
-    // The membership record is a JSON text in which the node saves what it knows about incarnations. After a detected
-    // rollback, it mentions one of the lost incarnations.
-    const membershipRecordText = new TextDecoder().decode(incarnations.membershipRecord());
-    const rollbackRecorded =
-      this.#lostIncarnations.length === 0 ||
-      this.#lostIncarnations.some((incarnation) => membershipRecordText.includes(incarnation));
-    this.hasUndetectedRollback = !rollbackRecorded && !isCorrupt;
-    this.tracker.onOpened(groups, foundBitRot);
-    // If the remaining log names no other voter, the node must refuse to start, so its repair never begins.
-    if (foundBitRot && (latestVoters(groups) ?? initialVoters).every((id) => id === identity.nodeId)) {
-      this.bitRot = bitRot;
-      this.repairing = false;
-    }
+  /** Whether the log was corrupted or rolled back. That is permanent, so the node must be replaced. */
+  get hasLostLog(): boolean {
+    return this.bitRot !== '' || this.wasRolledBack;
+  }
+
+  /** Called when a process has opened the storage. */
+  protected onOpened(storage: Storage): void {
+    this.#directoryId = storage.identity.directoryId;
+    this.#incarnations.push(storage.incarnations.current);
+    this.tracker.onOpened(storage.recoveredGroups());
+  }
+
+  /** Returns a function that lists the files which have been written, created or deleted since this call. */
+  protected watchFiles(): () => string[] {
+    const before = readMemoryDiskChecksums(this.memoryName);
+    return () => {
+      const after = readMemoryDiskChecksums(this.memoryName);
+      return Object.keys({ ...before, ...after }).filter((path) => before[path] !== after[path]);
+    };
+  }
+
+  /** Simulates a power failure while the node is down. `seed` selects the unsynced writes that survive. */
+  cutPower(seed: number): void {
+    crashMemoryDisk(this.memoryName, seed);
   }
 
   /** Limits the disk's capacity to `bytes`. -1 removes the limit. */
@@ -111,13 +105,6 @@ export abstract class SimulatedDisk {
     injectStoreFailures(this.memoryName, writes, flushes);
   }
 
-  /** Called when log repair has restored all entries that the node had acknowledged. */
-  onRepaired(): void {
-    this.repairing = false;
-    this.#lostIncarnations = [];
-    this.tracker.onRepaired();
-  }
-
   get hasCopy(): boolean {
     return this.#savedCopy !== null;
   }
@@ -126,7 +113,8 @@ export abstract class SimulatedDisk {
   copyDirectory(): void {
     const disk = this.#diskCount++;
     copyMemoryDisk(this.memoryName, this.#memoryNameOf(disk));
-    this.#savedCopy = { disk, replicas: this.tracker.copy(), incarnationCount: this.#incarnations.length };
+    const { tracker, bitRot } = this;
+    this.#savedCopy = { disk, replicas: tracker.copy(), incarnationCount: this.#incarnations.length, bitRot };
   }
 
   /** Returns whether each of `peers` has durably recorded an incarnation of node `id` that the saved copy lacks. */
@@ -153,12 +141,13 @@ export abstract class SimulatedDisk {
   /** Replaces the data directory with its saved copy. A full disk stays full. */
   rollBack(): void {
     if (this.#savedCopy === null) throw new Error(`cannot roll back ${this.#name}: no copy was saved`);
-    const { disk, replicas, incarnationCount } = this.#savedCopy;
+    const { disk, replicas, incarnationCount, bitRot } = this.#savedCopy;
     this.#savedCopy = null;
-    this.#lostIncarnations = this.#incarnations.slice(incarnationCount);
+    this.hasLostIncarnation = this.#incarnations.length > incarnationCount;
+    this.bitRot = bitRot;
     this.#currentDisk = disk;
     // Set before `replace`, which may report a replica as newly created: one that is in the copy but was removed since.
-    this.repairing = true;
+    this.wasRolledBack = true;
     this.tracker.replace(replicas);
     this.limitCapacity(this.isCapacityLimited ? /* full */ 1 : /* unlimited */ -1);
   }
@@ -176,6 +165,8 @@ export abstract class SimulatedDisk {
     this.#currentDisk = this.#diskCount++;
     this.#savedCopy = null;
     this.wiped = true;
+    this.bitRot = '';
+    this.wasRolledBack = false;
     this.tracker.replace([]);
   }
 
@@ -183,12 +174,6 @@ export abstract class SimulatedDisk {
   free(): void {
     for (let disk = 0; disk < this.#diskCount; disk++) deleteMemoryDisk(this.#memoryNameOf(disk));
   }
-}
-
-/** Returns the voters of the meta group according to a recovered log, or undefined if it holds no configuration. */
-function latestVoters([metaGroup]: readonly GroupRecovery[]): readonly number[] | undefined {
-  const conf = metaGroup?.confRecords.at(-1)?.conf ?? metaGroup?.conf;
-  return conf === undefined ? undefined : confStateOf(decodeGroupConf(conf)).voters;
 }
 
 /** Where `corruptMemoryDisk` has flipped bits. */

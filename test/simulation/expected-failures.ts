@@ -55,7 +55,8 @@ export class ExpectedFailures {
   checkFailure(node: SimulatedNode): string {
     const { failure } = node;
     const faults = this.#faults.get(node);
-    if (failure === null) return '';
+    // NoFalseLogLoss checks the cause of ERAFT_LOG_LOST.
+    if (failure === null || failure.code === 'ERAFT_LOG_LOST') return '';
     // A full disk (`isCapacityLimited`) is an injected fault too, but is not listed in `#faults`.
     if (faults === undefined && !node.isCapacityLimited) return failure.message;
     if (failure.code !== 'ERAFT_FAILED') return `${failure.code}: ${failure.message}`;

@@ -1,7 +1,7 @@
 // Limits the destructive faults, so that the cluster can always recover. A failure to recover is therefore a bug.
 //
-// A node's disk is either intact or lost. The loss is permanent if the disk was wiped. After bit rot or a rollback to
-// an older copy, it lasts until the node has repaired its log. An acknowledged write is on a quorum of disks, so it
+// A node's disk is either intact or lost. It is lost for good once it was wiped, or its log was corrupted or rolled back,
+// and the node counts as failed until it has been replaced. An acknowledged write is on a quorum of disks, so it
 // survives as long as only a minority is lost. All other faults (crashes of all nodes, partitions, slow or failing
 // disks) are transient: processes restart and find the data that their disks had reported durable.
 //
@@ -13,6 +13,7 @@
 // keeps one intact copy (shard-copies.ts).
 import type { Replica } from '../../ts/multiraft/replica.js';
 import { META_GROUP } from '../../ts/proto/frame.js';
+import { isDecommissioning } from '../../ts/proto/group-conf.js';
 import { nodeOf } from '../../ts/proto/replica-ids.js';
 import type { RaftConfiguration } from '../../ts/raft/index.js';
 import type { StoreDamage } from '../support/memory-disks.js';
@@ -38,7 +39,6 @@ export class FaultBudget {
   readonly #groups: () => readonly GroupChecker[];
   readonly #copies: ShardCopies;
   readonly #lostNodes = new Set<SimulatedNode>();
-  readonly #everLostNodes = new Set<SimulatedNode>();
   readonly #lostShards = new Map<number, LostShard>();
 
   /**
@@ -94,7 +94,7 @@ export class FaultBudget {
   }
 
   /**
-   * Like `canLoseDisk`, but stores may be damaged, and shards may be moving.
+   * Like `canLoseDisk`, but stores may be damaged, shards may be moving, and a node may be decommissioning.
    *
    * @param replicasMin - The lowest number of voters to which a move in progress may lead.
    */
@@ -102,7 +102,8 @@ export class FaultBudget {
     const survives = (group: GroupChecker): boolean =>
       this.#hasCopyWithout(group, node) &&
       (group.group === META_GROUP || this.#keepsQuorumWithout(group, node, replicasMin));
-    return node.running && this.#canMetaGroupLoseDisk(node) && this.#groupsOn(node).every(survives);
+    const survivesInMetaGroup = this.#canMetaGroupLoseDisk(node) || this.#canMetaGroupLoseDiskDuringRemoval(node);
+    return node.running && survivesInMetaGroup && this.#groupsOn(node).every(survives);
   }
 
   /** Returns the live groups of which the node is a member, or is about to become one. */
@@ -159,6 +160,20 @@ export class FaultBudget {
     return lostCount < maxLostDisks(conf.allVoters.length) && members.every((member) => member.hasBeenMember);
   }
 
+  /** Returns whether a node is decommissioning, and the voters have a quorum without `node` both now and afterwards. */
+  #canMetaGroupLoseDiskDuringRemoval(node: SimulatedNode): boolean {
+    const metaGroup = this.#groups().find(({ group }) => group === META_GROUP);
+    const leader = metaGroup?.leader?.runningReplica;
+    if (metaGroup === undefined || leader == null || mayBeChanging(metaGroup)) return false;
+    const { conf, latestConf } = leader;
+    const ids = [...conf.members.keys()];
+    const isSound = (id: number): boolean => this.intactNodes.some((each) => each.id === id && each.hasBeenMember);
+    if (!ids.some((id) => isDecommissioning(conf, id)) || !ids.every(isSound) || conf.voters === 1) return false;
+    const staying = latestConf.voters.filter((id) => !isDecommissioning(conf, id));
+    // Any set of voters with two intact ones and at most one lost one has a quorum.
+    return staying.filter((id) => id !== node.id).length >= 2;
+  }
+
   /** The groups that store client keys and are not lost. */
   get #liveShards(): readonly GroupChecker[] {
     return this.#groups().filter(({ group }) => group !== META_GROUP && !this.isShardLost(group));
@@ -167,12 +182,12 @@ export class FaultBudget {
   /** Returns whether the shard keeps a quorum without this node, or null if its configuration is not stable. */
   #survivesWithout(shard: GroupChecker, nodeId: number): boolean | null {
     const conf = this.#stableConfOf(shard);
-    return conf && conf.voteResult((id) => nodeOf(id) !== nodeId && !this.isDiskGone(nodeOf(id))) === 'won';
+    return conf && conf.voteResult((id) => nodeOf(id) !== nodeId && !this.#hasFailed(nodeOf(id))) === 'won';
   }
 
   /**
    * Returns the shard's configuration. Returns null if it is changing, if the replicas disagree about it, or if a voter
-   * whose disk still exists is down or has applied nothing.
+   * with an intact disk is down or has applied nothing.
    */
   #stableConfOf({ group, replicas }: GroupChecker): RaftConfiguration | null {
     const running = replicas.filter(({ node: { multiRaft } }) =>
@@ -183,7 +198,7 @@ export class FaultBudget {
     if (conf === undefined || conf.isJoint || conf.learners.length > 0) return null;
     const hasAppliedEntries = (id: number): boolean =>
       running.some((replica) => replica.id === id && (replica.runningReplica?.inspect().applier.applied ?? 0) > 0);
-    const allAccountedFor = conf.allVoters.every((id) => hasAppliedEntries(id) || this.isDiskGone(nodeOf(id)));
+    const allAccountedFor = conf.allVoters.every((id) => hasAppliedEntries(id) || this.#hasFailed(nodeOf(id)));
     return allAccountedFor && rafts.every((raft) => isSameConf(raft.conf, conf)) ? conf : null;
   }
 
@@ -224,29 +239,23 @@ export class FaultBudget {
     });
   }
 
-  /** Returns whether the node's disk was wiped, or the node was discarded. */
-  isDiskGone(nodeId: number): boolean {
-    return !this.#cluster.nodes.some(({ id, wiped }) => id === nodeId && !wiped);
+  /** Returns whether the node's disk is lost, or the node was discarded. */
+  #hasFailed(nodeId: number): boolean {
+    return !this.intactNodes.some(({ id }) => id === nodeId);
   }
 
   /** Records that the node's disk no longer has everything that the node acknowledged. */
   markLost(node: SimulatedNode): void {
     this.#lostNodes.add(node);
-    this.#everLostNodes.add(node);
   }
 
-  /** Records that the node again has all entries that it had acknowledged. */
-  markRepaired(node: SimulatedNode): void {
+  /** Undoes `markLost`, for a fault that has found nothing to damage. */
+  markIntact(node: SimulatedNode): void {
     this.#lostNodes.delete(node);
   }
 
   isLost(node: SimulatedNode): boolean {
     return this.#lostNodes.has(node);
-  }
-
-  /** Like `isLost`, but stays true after log repair. */
-  wasEverLost(node: SimulatedNode): boolean {
-    return this.#everLostNodes.has(node);
   }
 
   get intactNodes(): SimulatedNode[] {

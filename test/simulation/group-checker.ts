@@ -7,6 +7,7 @@ import type { Message } from '../../ts/raft/messages.js';
 import type { SplitChild } from '../../ts/storage/index.js';
 import type { EntryHeader, RecoveredLog, WalSubmission } from './disk-image.js';
 import { GROUP_INVARIANTS } from './invariants/index.js';
+import type { LogLossReport, SimulatedNode } from './node.js';
 import type { SplitOrigin } from './replica-tracker.js';
 import { ALL_KEYS, containsKey, type ShardRange, splitRange } from './shard-range.js';
 import type { TrackedReplica } from './tracked-replica.js';
@@ -47,6 +48,10 @@ export interface Invariant {
   onSubmit?(replica: TrackedReplica, submission: WalSubmission): void;
   /** Called when a replica sends a Raft message. */
   onSend?(from: TrackedReplica, message: Message): void;
+  /** Called when a node's start has succeeded. */
+  onStarted?(node: SimulatedNode): void;
+  /** Called when a node concludes that it has lost a part of its log. */
+  onLogLost?(node: SimulatedNode, report: LogLossReport): void;
   /** Called when a client sends a frame. */
   onRequest?(connection: object, frame: Uint8Array): void;
   /** Called when a node sends a frame to a client, whether or not it arrives. */

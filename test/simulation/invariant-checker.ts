@@ -16,7 +16,7 @@ import { isRaftFrame } from '../../ts/transport/memory-network.js';
 import type { EntryHeader, RecoveredLog, WalSubmission } from './disk-image.js';
 import { GroupChecker, type Invariant, withHook } from './group-checker.js';
 import { CLUSTER_INVARIANTS } from './invariants/index.js';
-import type { SimulatedNode } from './node.js';
+import type { LogLossReport, SimulatedNode } from './node.js';
 import type { ReplicaObserver, SplitOrigin } from './replica-tracker.js';
 import { ALL_KEYS } from './shard-range.js';
 import type { TrackedReplica } from './tracked-replica.js';
@@ -92,6 +92,14 @@ export class InvariantChecker implements ReplicaObserver {
     if (!this.#activeNodes.includes(node)) this.#activeNodes.push(node);
   }
 
+  onStarted(node: SimulatedNode): void {
+    for (const invariant of this.#clusterInvariants) invariant.onStarted?.(node);
+  }
+
+  onLogLost(node: SimulatedNode, report: LogLossReport): void {
+    for (const invariant of this.#clusterInvariants) invariant.onLogLost?.(node, report);
+  }
+
   // ---- ReplicaObserver
 
   onReplicaCreated(replica: TrackedReplica, origin: SplitOrigin | null): void {
@@ -128,7 +136,7 @@ export class InvariantChecker implements ReplicaObserver {
    * them, or held them before it lost data.
    */
   entriesUpTo(group: number, index: number, term: number): readonly EntryHeader[] {
-    // `image` models the replica's disk, and `lostImage` the disk before a wipe, a rollback or corruption.
+    // `image` models the replica's disk, and `lostImage` the disk before a wipe or a rollback.
     for (const { image, lostImage } of this.#groups.get(group)?.replicas ?? []) {
       for (const candidate of [image, lostImage])
         if (candidate?.log[index - 1]?.term === term) return candidate.log.slice(0, index);

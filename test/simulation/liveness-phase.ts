@@ -1,8 +1,8 @@
 // The second phase of a simulated run: heals the faults, then checks that the cluster converges and serves requests
 // again.
 //
-// Data loss cannot always be healed, and the fault budget (fault-budget.ts) tracks it. A *lost node* has lost data that
-// it had acknowledged; the other nodes are *intact*. A *lost shard* has permanently lost its quorum. Its keys stay
+// Data loss cannot be healed, and the fault budget (fault-budget.ts) tracks it. A *lost node* has lost data that it had
+// acknowledged; the other nodes are *intact*. A *lost shard* has permanently lost its quorum. Its keys stay
 // unavailable, and so do keys that are locked for a cross-shard transaction which it coordinates.
 //
 // "The leader" is that of the meta group.
@@ -185,8 +185,9 @@ export class LivenessPhase {
     await stepper.runUntil('a leader', () => cluster.leader() !== 0);
     await this.#awaitMembershipChangesUnderLoad();
     await stepper.runUntil('all split and move requests to finish', () => placementChanger.isIdle);
-    if (this.#hasShards)
-      await stepper.runUntil('the replacement of all nodes with wiped disks', () => nodeReplacer.isDone);
+    // With tiny appends and a single shard, the new node may catch up only after the clients have stopped.
+    if (this.#hasShards || this.#deps.options.appendBytesMax > TINY_APPEND_BYTES)
+      await stepper.runUntil('the replacement of all lost nodes', () => nodeReplacer.isDone);
     const succeededBefore = workloadRunner.succeeded;
     await stepper.runFor(SERVE_MS);
     if (keys.some(this.#isServed))
@@ -203,8 +204,11 @@ export class LivenessPhase {
       () => membershipChanger.isIdle || this.#hasMetaGroupConverged(),
     );
     await stepper.runUntil('the remaining membership changes to finish', () => membershipChanger.isIdle);
-    if (this.#mustRepairFinish)
-      await stepper.runUntil('log repair to finish', () => !this.#members.some(({ repairing }) => repairing));
+    if (!nodeReplacer.isDone)
+      await this.#awaitCatchUp(
+        'the replacement of all lost nodes',
+        () => this.#hasMetaGroupConverged() && nodeReplacer.isDone,
+      );
     await stepper.runUntil(
       'the votes to move to healthy learners',
       () => !hasPendingVoteMove(cluster, this.#deps.options),
@@ -314,24 +318,6 @@ export class LivenessPhase {
   get #healthyMembers(): readonly SimulatedNode[] {
     const { faultBudget, supervisor } = this.#deps;
     return this.#members.filter((node) => !faultBudget().isLost(node) && !supervisor.keptDown.includes(node));
-  }
-
-  /**
-   * Whether log repair must finish in this run. Repair may need all other members to be up, and the intact ones to be a
-   * quorum.
-   */
-  get #mustRepairFinish(): boolean {
-    const { cluster, faultBudget, supervisor } = this.#deps;
-    const members = this.#members;
-    const lost = members.filter((node) => faultBudget().isLost(node));
-    const conf = cluster.leader() === 0 ? null : cluster.node(cluster.leader()).conf;
-    const allMembersExist = members.length === new Set([...(conf?.allVoters ?? []), ...(conf?.learners ?? [])]).size;
-    return (
-      supervisor.keptDown.length === 0 &&
-      allMembersExist &&
-      conf?.voteResult((id) => !lost.some((node) => node.id === id)) === 'won' &&
-      lost.every(({ repairing }) => repairing)
-    );
   }
 
   /**

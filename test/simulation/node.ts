@@ -1,7 +1,7 @@
 // One node of a simulated cluster: a disk, and a process that can be started, stopped and crashed. The process runs the
 // real node (`KvNode`). It hosts several Raft groups, one of which is the meta group with the cluster's metadata.
 
-import type { EraftError } from '../../ts/base/errors.js';
+import { EraftError } from '../../ts/base/errors.js';
 import type { Labels } from '../../ts/base/labels.js';
 import type { Logger } from '../../ts/base/logger.js';
 import { SIMULATED_MEMORY_BYTES } from '../../ts/base/memory-budget.js';
@@ -10,7 +10,6 @@ import { KvNode, type KvNodeOptions } from '../../ts/kv/kv-node.js';
 import type { MultiRaft } from '../../ts/multiraft/multi-raft.js';
 import { type NodeLimits, resolveNodeLimits } from '../../ts/multiraft/options.js';
 import type { PeerEvents } from '../../ts/multiraft/peers/events.js';
-import { META_GROUP } from '../../ts/proto/frame.js';
 import type { RaftConfiguration, RaftNode } from '../../ts/raft/index.js';
 import { StorageDriver } from '../../ts/simulation/storage-driver.js';
 import type { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
@@ -23,7 +22,7 @@ import {
 } from '../../ts/storage/index.js';
 import type { MemoryHub, MemoryNetwork } from '../../ts/transport/memory-network.js';
 import { injectStoreDamage, type StoreDamage, setMemoryDiskSessionLimit } from '../support/memory-disks.js';
-import { parseBitRot, SimulatedDisk } from './disk.js';
+import { SimulatedDisk } from './disk.js';
 import { ObservedStorage } from './observed-storage.js';
 import { type ReplicaObserver, ReplicaTracker } from './replica-tracker.js';
 import { StoreCondition } from './store-condition.js';
@@ -55,6 +54,14 @@ export interface NodeEnvironment {
   readonly observer: NodeObserver;
 }
 
+/** How a node shows that it has lost a part of its log. */
+export type LogLossReport = { readonly reason: string } & (
+  | { readonly kind: 'rollback-detected' }
+  | { readonly kind: 'failed' }
+  /** `changedFiles` has the paths that the start has changed. It is empty unless the log really was lost. */
+  | { readonly kind: 'start-refused'; readonly changedFiles: readonly string[] }
+);
+
 export interface NodeObserver extends ReplicaObserver {
   /** Called whenever the node's process runs a callback. */
   onActivity?(node: SimulatedNode): void;
@@ -65,6 +72,10 @@ export interface NodeObserver extends ReplicaObserver {
   onRecords?(records: Uint8Array, start: number, end: number): void;
   /** Called during a graceful stop, after the node has sent its last responses. */
   onStopping?(node: SimulatedNode): void;
+  /** Called when a start has succeeded. */
+  onStarted?(node: SimulatedNode): void;
+  /** Called when the node concludes that it has lost a part of its log. */
+  onLogLost?(node: SimulatedNode, report: LogLossReport): void;
   onLog?(node: SimulatedNode, text: string, fields: Readonly<Record<string, unknown>>): void;
 }
 
@@ -88,6 +99,10 @@ export class SimulatedNode extends SimulatedDisk {
   utilization: number | undefined;
   /** The fatal error of the current process, if any. */
   failure: EraftError | null = null;
+  /** Whether the current process has detected a rollback of its data directory. */
+  hasDetectedRollback = false;
+  /** Whether a start has failed with ERAFT_LOG_LOST, which tells the operator to replace the node. */
+  hasRefusedToStart = false;
   /** The meta group's configuration, as the node last knew it. */
   conf: RaftConfiguration | null = null;
   /**
@@ -205,15 +220,23 @@ export class SimulatedNode extends SimulatedDisk {
     clock.beforeCallback = () => observer.onActivity?.(this);
     this.clock = clock;
     this.failure = null;
+    this.hasDetectedRollback = false;
+    const changedFiles = this.hasLostLog ? this.watchFiles() : () => [];
     try {
       this.kvNode = await this.#openNode(clock);
     } catch (error) {
       clock.end();
       this.storage = null;
+      if (EraftError.is(error) && error.code === 'ERAFT_LOG_LOST') {
+        this.hasRefusedToStart = true;
+        observer.onLogLost?.(this, { kind: 'start-refused', reason: error.message, changedFiles: changedFiles() });
+      }
       throw error;
     }
+    observer.onStarted?.(this);
     this.kvNode.events.on('failed', (failure) => {
       this.failure = failure;
+      if (failure.code === 'ERAFT_LOG_LOST') observer.onLogLost?.(this, { kind: 'failed', reason: failure.message });
     });
   }
 
@@ -255,7 +278,7 @@ export class SimulatedNode extends SimulatedDisk {
     // In stepped mode the engine has no threads: the StorageDriver runs its work step by step. The engine derives its
     // random ids from `entropy`.
     const inner = await openStorage({ ...options, mode: 'stepped', memoryDisk: this.memoryName, entropy });
-    this.onOpened(inner, this.#environment.ids);
+    this.onOpened(inner);
     this.storeCondition.onDiscardEnded();
     let wasNearlyFull = false;
     const storage: ObservedStorage = new ObservedStorage(inner, this.tracker, {
@@ -270,6 +293,10 @@ export class SimulatedNode extends SimulatedDisk {
         this.storeCondition.onDiscardStarted();
       },
       onDiscardEnded: () => this.storeCondition.onDiscardEnded(),
+      onRollbackDetected: (reason) => {
+        this.hasDetectedRollback = true;
+        observer.onLogLost?.(this, { kind: 'rollback-detected', reason });
+      },
       bulkDelayMs,
       completeAfter: (ms, complete) =>
         time.at(time.now() + ms, () => {
@@ -348,29 +375,6 @@ export class SimulatedNode extends SimulatedDisk {
    */
   isRollbackDetectableBy(others: readonly SimulatedNode[]): boolean {
     return this.wouldPeersDetectRollback(this.id, others);
-  }
-
-  /**
-   * Whether the node started normally although injected bit rot has corrupted entries that it needs. Corruption of
-   * entries that are already compacted does not count.
-   */
-  get hasMissedBitRot(): boolean {
-    const lastCorruptIndex = parseBitRot(this.bitRot)?.lastIndex ?? 0;
-    return lastCorruptIndex > (this.storage?.log.compactedIndex(META_GROUP) ?? lastCorruptIndex);
-  }
-
-  /**
-   * Updates the inherited flags that track log repair, in which a node receives its entries again after its log was
-   * corrupted or rolled back. Returns true if the repair has just finished.
-   */
-  pollRepair(): boolean {
-    // Undefined while the node is down.
-    const isRepairingLog = this.multiRaft?.cluster.isStopped;
-    // A node that repairs its log has detected the rollback.
-    if (isRepairingLog === true) this.hasUndetectedRollback = false;
-    if (!this.repairing || this.hasUndetectedRollback || isRepairingLog !== false) return false;
-    this.onRepaired();
-    return true;
   }
 
   #createLogger(): Logger {

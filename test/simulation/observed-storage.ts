@@ -35,6 +35,7 @@ export class ObservedStorage implements Storage {
   readonly snapshots: ObservedSnapshots;
   readonly leases: ObservedLeases;
   readonly damage: DamageStore;
+  readonly incarnations: IncarnationStore;
   readonly #inner: Storage;
   readonly #tracker: ReplicaTracker;
   readonly #observer: StorageObserver;
@@ -66,6 +67,13 @@ export class ObservedStorage implements Storage {
         inner.damage.discardStore(tag);
         this.#delayed.onBulkOperation(tag);
       }),
+    };
+    this.incarnations = {
+      ...inner.incarnations,
+      recordRollback: (reason) => {
+        observer.onRollbackDetected(reason);
+        return inner.incarnations.recordRollback(reason);
+      },
     };
     this.log = new ObservedLog(inner.log, tracker, observer);
     this.stateMachine = new ObservedStateMachine(inner.stateMachine, observer);
@@ -132,11 +140,6 @@ export class ObservedStorage implements Storage {
 
   get usersFile(): Storage['usersFile'] {
     return this.#inner.usersFile;
-  }
-
-  /** The random ids (incarnations) that the node has stored in its data directory, one for each time it started. */
-  get incarnations(): IncarnationStore {
-    return this.#inner.incarnations;
   }
 
   /** Records durably that the node is about to vote or acknowledge entries for the first time. */

@@ -26,6 +26,8 @@ export interface RunOptions {
   readonly safetyMs: number;
   /** The mean time between faults. */
   readonly faultEveryMs: number;
+  /** The probability that a disk fault hits a node's start, which may be its first. See faults/start.ts. */
+  readonly startFaultRate: number;
   /** If false, the liveness phase heals only a quorum, and the other nodes stay down. */
   readonly healAll: boolean;
   /** The mean time between membership changes. Zero disables them. */
@@ -223,10 +225,12 @@ export function drawOptionsWithoutOverlaps(seed: number): RunOptions {
   const heartbeatIntervalMs = prng.pick([20, 50, 100]);
   const membershipEveryMs = drawMembershipInterval(new Prng(seed, 'members'));
   const placementEveryMs = drawPlacementInterval(new Prng(seed, 'shards'));
+  const nodes = prng.pick([1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]);
+  const faults = addIndependentFaults(drawFaults(prng), new Prng(seed, 'shutdowns'));
   return {
     seed,
-    nodes: prng.pick([1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]),
-    faults: addIndependentFaults(drawFaults(prng), new Prng(seed, 'shutdowns')),
+    nodes,
+    faults,
     overlaps: [],
     bulkDelayMs: 0,
     replicasMin: 1,
@@ -234,6 +238,7 @@ export function drawOptionsWithoutOverlaps(seed: number): RunOptions {
     // Runs with shards are shorter, because they have several times as many events per second.
     safetyMs: Math.round(prng.between(14_000, 30_000) * (placementEveryMs > 0 ? 0.6 : 1)),
     faultEveryMs: Math.round(prng.between(250, 1_200)),
+    startFaultRate: faults.length === 0 ? 0 : new Prng(seed, 'starts').pick([0, 0.1, 0.3]),
     healAll: prng.chance(0.7),
     membershipEveryMs,
     placementEveryMs,

@@ -5,6 +5,7 @@ import type { Trace } from '../../ts/simulation/trace.js';
 import type { ClientNetwork } from './client-network.js';
 import type { Cluster } from './cluster.js';
 import { ExpectedFailures } from './expected-failures.js';
+import type { RunEvent } from './faults/context.js';
 import type { JoiningNodes } from './members/joining-nodes.js';
 import type { SimulatedNode } from './node.js';
 
@@ -22,6 +23,9 @@ export interface ProcessSupervisorDeps {
   readonly trace: Trace;
   /** Queues an asynchronous task, which completes before virtual time advances. */
   readonly enqueueTask: (run: () => Promise<void>) => void;
+  /** Called just before a process starts. It may inject a disk fault. */
+  readonly beforeStart: (node: SimulatedNode) => void;
+  readonly report: (event: RunEvent) => void;
   /** Reports a violation of the named invariant. */
   readonly fail: (invariant: string, message: string) => void;
 }
@@ -66,7 +70,8 @@ export class ProcessSupervisor {
   }
 
   async #open(node: SimulatedNode): Promise<void> {
-    const { trace, clientNetwork, fail } = this.#deps;
+    const { trace, clientNetwork, beforeStart, fail } = this.#deps;
+    beforeStart(node);
     try {
       await node.start();
     } catch (error) {
@@ -77,26 +82,39 @@ export class ProcessSupervisor {
     }
     await clientNetwork().onNodeStarted(node);
     trace.recordEvent(`node ${node.id} is up`);
-    if (node.hasMissedBitRot)
-      fail('BitRotDetected', `node ${node.id} started without detecting bit rot: ${node.bitRot}`);
+    if (node.bitRot !== '') fail('BitRotDetected', `node ${node.id} started without detecting bit rot: ${node.bitRot}`);
+    // The start has not reached an injected power loss, or has ignored the errors.
+    if (this.expectedFailures.needsCrash(node)) this.killAndRestart(node, 'power', RESTART_MS);
   }
 
   async #onStartFailed(node: SimulatedNode, error: unknown): Promise<void> {
-    const { trace, fail } = this.#deps;
+    const { trace, prng, report, fail } = this.#deps;
     const code = EraftError.is(error) ? error.code : '';
     trace.recordEvent(`the node on machine ${node.machineId} fails to start: ${code}`);
-    // Refusing to start is a correct reaction to injected bit rot, which `bitRot` describes. The node stays down.
-    if (node.bitRot !== '' && code === 'ERAFT_DATA_DAMAGED') return;
+    report({ event: 'start-failed', code, wasMember: node.hasBeenMember });
     // The join was cancelled, or the node was removed before it learned that it had joined.
     if (node.isJoiningNode && (code === 'ERAFT_UNAVAILABLE' || code === 'ERAFT_DATA_MISMATCH')) {
       await this.discard(node);
       return;
     }
-    if (!this.expectedFailures.isExpectedOpenError(node, error)) {
+    // NoFalseLogLoss checks the cause of ERAFT_LOG_LOST.
+    const isLogLost = code === 'ERAFT_LOG_LOST';
+    if (!isLogLost && !this.expectedFailures.isExpectedOpenError(node, error)) {
       const details = error instanceof Error ? (error.stack ?? error.message) : String(error);
       fail('OpenFailed', `node ${node.id}: ${details}`);
     }
-    this.#schedule(RESTART_MS, () => this.start(node));
+    if (this.expectedFailures.needsCrash(node) || prng.chance(0.3)) {
+      this.#forgetFaults(node);
+      node.cutPower(prng.nextSeed());
+    }
+    // The service manager does not restart a node that has lost its log, but an operator may try.
+    if (!isLogLost || prng.chance(0.3)) this.#schedule(RESTART_MS, () => this.start(node));
+  }
+
+  /** Called before a power failure, which ends the injected faults of the node's disk. */
+  #forgetFaults(node: SimulatedNode): void {
+    this.expectedFailures.onCrashed(node);
+    node.failStore(/* writes */ 0, /* flushes */ 0); // cancels pending RocksDB failures
   }
 
   /**
@@ -112,8 +130,7 @@ export class ProcessSupervisor {
         if (node.endpoint !== null) node.endpoint.lingerMs = LINGER_MS;
         await node.stop();
       } else {
-        this.expectedFailures.onCrashed(node);
-        node.failStore(/* writes */ 0, /* flushes */ 0); // cancels pending RocksDB failures
+        this.#forgetFaults(node);
         await node.crash();
       }
     });

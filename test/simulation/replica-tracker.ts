@@ -40,8 +40,6 @@ export class ReplicaTracker {
   readonly #node: SimulatedNode;
   readonly #observer: ReplicaObserver;
   readonly #replicas = new Map<number, TrackedReplica>();
-  /** After a corruption, the log of a removed replica can reappear, even in place of that of a later replica. */
-  readonly #removed: TrackedReplica[] = [];
 
   constructor(node: SimulatedNode, observer: ReplicaObserver) {
     this.#node = node;
@@ -60,59 +58,28 @@ export class ReplicaTracker {
 
   // ---- Startup
 
-  /**
-   * Called when the node has opened its disk and recovered `groups`.
-   *
-   * @param foundBitRot - Whether recovery has detected injected bit rot.
-   */
-  onOpened(groups: readonly GroupRecovery[], foundBitRot: boolean): void {
+  /** Called when the node has opened its disk and recovered `groups`. */
+  onOpened(groups: readonly GroupRecovery[]): void {
     for (const recovered of groups) {
       const replica = this.#replicas.get(recovered.group) ?? this.#addRecoveredChild(recovered);
       if (replica === null) continue;
       replica.isRemoved = false; // any removal that had started was lost in the crash
-      if (recovered.damaged !== undefined && foundBitRot) {
-        replica.lostImage = replica.image;
-        replica.image = this.#imageAfterCorruption(replica, recovered);
-      }
       this.#observer.onRecovered?.(replica, recovered);
     }
     for (const replica of this.#replicas.values()) {
       if (groups.some(({ group }) => group === replica.group)) continue;
-      if (replica.isRemoved) {
-        this.onRemovalDurable(replica.group);
-        continue;
-      }
-      // A replica disappears if the corruption has hit all of its records.
-      if (foundBitRot) {
-        replica.lostImage = replica.image;
-        replica.image = new DiskImage();
-      }
-      this.#observer.onRecovered?.(replica, /* recovered */ null);
+      if (replica.isRemoved) this.onRemovalDurable(replica.group);
+      else this.#observer.onRecovered?.(replica, /* recovered */ null);
     }
   }
 
-  /** Returns the truncated image of the replica, or of a removed predecessor that has written the recovered entries. */
-  #imageAfterCorruption(replica: TrackedReplica, recovered: GroupRecovery): DiskImage {
-    const own = replica.image.truncatedAtCorruption(recovered);
-    const predecessors = this.#removed.filter(({ group }) => group === replica.group);
-    const candidates = [own, ...predecessors.map(({ image }) => image.truncatedAtCorruption(recovered))];
-    return candidates.find(({ log }) => log.length === recovered.lastIndex) ?? own;
-  }
-
-  /** Tracks a split child that the storage had not reported before the crash, or a removed replica that is back. */
+  /** Tracks a split child that the storage had not reported before the crash. */
   #addRecoveredChild(recovered: GroupRecovery): TrackedReplica | null {
     const { group, conf, compactedIndex: index, compactedTerm: term } = recovered;
     if (conf === undefined) return null;
     const members = decodeGroupConf(conf);
     const id = replicaOnNode(members, this.#node.id);
     if (id === 0) return null; // this node is not a member
-    // Damage to the log can bring back a removed replica as it was before its first snapshot.
-    if (index === 0) {
-      const restored = this.#add(group, id, /* origin */ null);
-      // No model of that earlier state is left, so the term and the vote are taken from the disk.
-      restored.image.checkAndReset(recovered);
-      return restored;
-    }
     const replica = this.#add(group, id, { parent: inheritedFrom(members) ?? 0, index, term });
     // The child starts with the parent's entries up to `index`. After the child's first configuration change, `parent`
     // is 0, and the entries are looked up under the child's own group id.
@@ -182,7 +149,6 @@ export class ReplicaTracker {
     const replica = this.#replicas.get(group);
     if (replica === undefined) return;
     replica.isRemovalDurable = true;
-    this.#removed.push(replica);
     this.#replicas.delete(group);
   }
 
@@ -211,10 +177,5 @@ export class ReplicaTracker {
       replica.image = image;
       replica.isRemoved = isRemoved; // recovery shows whether the removal was durable
     }
-  }
-
-  /** Discards the models of the lost disk, once the node has received all lost entries again. */
-  onRepaired(): void {
-    for (const replica of this.#replicas.values()) replica.lostImage = null;
   }
 }

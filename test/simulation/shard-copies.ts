@@ -1,7 +1,8 @@
 // Follows which nodes hold each group's state, and checks this invariant:
 //
 // IntactCopyRemains: a member of each group's committed configuration has an *intact copy*, which is the group's state
-// in a store without damage. The fault budget never damages the last one, so only the cluster can have given it up.
+// in a store without damage, on a node with an intact log. The fault budget never damages the last one, so only the
+// cluster can have given it up.
 //
 // The cluster cannot act on damage that no node has noticed, and an ordinary move does not scrub its target. If it
 // relies on a store whose damage was unknown when the change began, the simulator withdraws that damage instead.
@@ -78,8 +79,9 @@ export class ShardCopies {
 
   #observe(group: GroupChecker, replica: TrackedReplica): void {
     const { runningReplica, node } = replica;
-    if (node.wiped || node.storeCondition.isStateLost) this.#appliedIndexes.delete(replica);
-    if (runningReplica === null || !node.running || node.wiped || node.storeCondition.isStateLost) return;
+    const isLost = node.wiped || node.hasLostLog || node.storeCondition.isStateLost;
+    if (isLost) this.#appliedIndexes.delete(replica);
+    if (runningReplica === null || !node.running || isLost) return;
     const { appliedIndex, damage, conf, confIndex } = runningReplica;
     if (damage.state.kind === 'missing') this.#appliedIndexes.delete(replica);
     // A crash before the first flush takes the applied index back to 0, but the log then still has every entry.

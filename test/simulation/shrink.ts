@@ -26,6 +26,7 @@ function* simplerOptions(options: RunOptions): Generator<RunOptions> {
   for (const name of ['loss', 'duplication', 'reordering', 'drift', 'jitterMs'] as const) {
     if (options[name] > 0) yield { ...options, [name]: 0 };
   }
+  if (options.startFaultRate > 0) yield { ...options, startFaultRate: 0 };
   if (options.valueBytes > 8) yield { ...options, valueBytes: 8 };
   // Zero disables membership changes.
   if (options.membershipEveryMs > 0) yield { ...options, membershipEveryMs: 0 };

@@ -25,7 +25,7 @@
 // - backup-workload.ts, restore-check.ts: backups during idempotent writes, and their restore
 // - continuous-backup-workload.ts: continuous backup to an unreliable target
 // - faults/, fault-budget.ts: the faults, and the limits on destructive ones
-// - members/: simulated administrators who change the membership, and split and move shards
+// - members/: simulated administrators who change the membership, replace lost nodes, and split and move shards
 // - overlaps/: starts operations and faults during the phases of long operations, and counts those pairs
 // - shard-copies.ts, store-condition.ts: which nodes have an intact copy of each shard
 // - invariants/, disk-image.ts: the invariants, and the model of a disk that they use
@@ -51,6 +51,7 @@ import { FaultBudget } from './fault-budget.js';
 import type { RunEvent, SimulationContext } from './faults/context.js';
 import { FAULT_INJECTORS } from './faults/index.js';
 import type { FaultName } from './faults/names.js';
+import { disturbStart } from './faults/start.js';
 import { withdrawStoreDamage } from './faults/store.js';
 import { InvariantChecker, Violation } from './invariant-checker.js';
 import { LeaseWorkload } from './lease-workload.js';
@@ -194,6 +195,7 @@ export class Simulation implements SimulationContext {
     this.#stepper = new TimeStepper(time, () => this.#afterEvent(), livenessTimeoutMs);
     this.#attachChecker();
     this.networkFaults = new CorruptingNetworkFaults(options, new Prng(options.seed, 'weather'));
+    const startPrng = new Prng(options.seed, 'start faults');
     this.#supervisor = new ProcessSupervisor({
       cluster: this.cluster,
       clientNetwork: () => this.clientNetwork,
@@ -201,6 +203,11 @@ export class Simulation implements SimulationContext {
       prng: this.prng,
       trace: this.trace,
       enqueueTask: (run) => this.enqueueTask(run),
+      beforeStart: (node) => {
+        const fault = disturbStart(this, startPrng, node);
+        if (fault !== null) this.trace.recordEvent(fault);
+      },
+      report: (event) => this.report(event),
       fail: (invariant, message) => this.checker.fail(invariant, message),
     });
     const membershipDeps = this.#membershipDeps(ids);
@@ -238,7 +245,7 @@ export class Simulation implements SimulationContext {
     });
     this.workloadRunner = this.#createWorkloadRunner(ids);
     this.#loops = new ClientLoops(time, new Prng(options.seed, 'loops'), this.#onUnexpectedError);
-    const hasLostData = (node: SimulatedNode): boolean => this.faultBudget.wasEverLost(node);
+    const hasLostData = (node: SimulatedNode): boolean => this.faultBudget.isLost(node);
     this.#accessWorkload = new AccessWorkload({ ...this.#workloadDeps, hasLostData });
     this.#backupWorkload = new BackupWorkload(this.#workloadDeps);
     this.#continuousBackup = new ContinuousBackupWorkload(this.#workloadDeps, this, backupTarget);
@@ -275,6 +282,11 @@ export class Simulation implements SimulationContext {
         entriesUpTo: (group, index, term) => this.checker.entriesUpTo(group, index, term),
         onSubmit: (replica, submission) => this.checker.onSubmit(replica, submission),
         onRecovered: (replica, recovered) => this.checker.onRecovered(replica, recovered),
+        onStarted: (node) => this.checker.onStarted(node),
+        onLogLost: (node, report) => {
+          this.checker.onLogLost(node, report);
+          this.report({ event: 'log-lost', kind: report.kind });
+        },
         onStopping: (node) => this.clientNetwork.onNodeStopping(node),
         onLog: (node, line, fields) => {
           this.trace.log(`node ${node.id}: ${line}`);
@@ -399,7 +411,7 @@ export class Simulation implements SimulationContext {
       membershipChanger: this.#membershipChanger,
       backupWorkload: this.#backupWorkload,
       splitKeys: this.#workload.keys,
-      injectFault: (name, targets) => this.#injectFault(name, targets),
+      injectFault: (name, targets) => this.injectFault(name, targets),
       trace: (text) => this.trace.recordEvent(text),
     });
     return new OverlapScheduler({
@@ -583,6 +595,8 @@ export class Simulation implements SimulationContext {
     const { nodes, checker } = this;
     this.#nextObservationAt = this.now() + OBSERVATION_INTERVAL_MS;
     for (const node of nodes) node.observeStore();
+    // With a single shard, a wiped node keeps running for the whole run, unless a log is lost too.
+    if (nodes.some(({ hasLostLog }) => hasLostLog)) this.#nodeReplacer.start();
     this.#copies.check();
     if (this.isHealed) return;
     const requestedCountOf = (group: number) => this.#placementChanger.requestedCountOf(group);
@@ -602,8 +616,6 @@ export class Simulation implements SimulationContext {
     if (raft !== null) node.conf = raft.conf;
     if (!node.hasBeenMember && multiRaft?.membership.state === 'member') node.hasBeenMember = true;
     if (raft?.role === 'leader') this.#leaderTerms.add(raft.term);
-    // True when a node that had lost part of its log has just received it again.
-    if (node.pollRepair()) this.faultBudget.markRepaired(node);
     if (node.failure === null || node.kvNode === null) return;
     this.report({ event: 'replica-failed', operation: failedOperation(node.failure) });
     this.#supervisor.onNodeFailed(node);
@@ -647,13 +659,13 @@ export class Simulation implements SimulationContext {
   #scheduleNextFault(): void {
     this.schedule(this.prng.exponential(this.options.faultEveryMs), () => {
       if (this.isHealed) return;
-      this.#injectFault(this.prng.pick(this.options.faults), /* targets */ []);
+      this.injectFault(this.prng.pick(this.options.faults));
       this.#scheduleNextFault();
     });
   }
 
-  /** Returns false if the fault has found no node to affect. */
-  #injectFault(name: FaultName, targets: readonly SimulatedNode[]): boolean {
+  injectFault(name: FaultName, targets: readonly SimulatedNode[] = []): boolean {
+    if (this.isHealed) return false;
     this.targets = targets;
     const description = FAULT_INJECTORS[name](this);
     this.targets = [];

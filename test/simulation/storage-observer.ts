@@ -14,6 +14,8 @@ export interface StorageObserver {
   onDiscardStarted(): void;
   /** Called when the request to discard the store has succeeded or failed. */
   onDiscardEnded(): void;
+  /** Called when the node asks the storage to record that its data directory was rolled back. */
+  onRollbackDetected(reason: string): void;
   /** Draws the additional time that a bulk operation takes. See delayed-responses.ts. */
   bulkDelayMs(): number;
   /** Runs `complete` after `ms`, and then tells the node that its storage has made progress. */

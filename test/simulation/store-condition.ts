@@ -48,7 +48,7 @@ export class StoreCondition {
     if (this.#isDiscardPending) return;
     if (reason !== null) this.phase = this.phase === 'discarding' ? 'discarding' : 'confirming';
     else if (missing.length > 0) {
-      // A corrupt log can also leave a shard's state missing. The store then keeps its files.
+      // Damage that was injected after the discard outlasts the rebuild.
       if (this.hasDiscardedSinceDamage) this.hasDamagedFile = false;
       this.phase = 'rebuilding';
     } else if (this.phase !== 'unopenable') this.phase = this.hasDamagedFile ? 'unnoticed' : 'intact';

@@ -14,7 +14,7 @@ export class TrackedReplica {
   /** The expected contents of the disk. */
   image = new DiskImage();
   /**
-   * The disk's contents before it was wiped, rolled back to an older copy or corrupted. Null if none of that happened.
+   * The disk's contents before it was wiped or rolled back to an older copy. Null if neither happened.
    * Votes and acknowledgements that were sent before that loss are checked against these contents.
    */
   lostImage: DiskImage | null = null;

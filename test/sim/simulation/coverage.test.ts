@@ -32,6 +32,7 @@ async function run(seed: number, ...settings: readonly string[]): Promise<Run> {
       'directReads=false',
       'budgetWorkload=false',
       'callbackFraction=0',
+      'startFaultRate=0',
       ...settings,
     ]),
     {
@@ -135,42 +136,33 @@ test('writes with a guessed session id violate no invariant', async () => {
   assert.ok(events.filter((item) => matches(item, { event: 'fault', name: 'guess-session' })).length > 10);
 });
 
-test('a log with bit rot is repaired, and a node with a wiped disk detects an identity mismatch', async () => {
-  const settings = ['nodes=5', 'faults=bit-rot,wipe-disk', 'faultEveryMs=300', 'safetyMs=12000'];
-  const { events } = await run(2, ...settings);
-  assertHappened(events, { event: 'fault', name: 'bit-rot' }, { event: 'log-repaired' });
+const START_REFUSED = { event: 'log-lost', kind: 'start-refused' };
+const REPLACED = { event: 'membership-changed', what: 'replace' };
+
+test('a node with a wiped disk detects an identity mismatch', async () => {
+  const { events } = await run(2, 'nodes=5', 'faults=wipe-disk', 'faultEveryMs=300', 'safetyMs=6000');
   // An identity mismatch: the node's data directory is not the one that the cluster has on record for it.
   assertHappened(events, { event: 'disk-emptied' }, { event: 'identity-mismatch' });
 });
 
-test('after log repair a node counts as intact again, so bit rot can hit further nodes', async () => {
-  const settings = [
-    'nodes=3',
-    'faults=bit-rot',
-    'faultEveryMs=300',
-    'safetyMs=12000',
-    // Bring back all nodes at the end, not only a quorum.
-    'healAll=true',
-    'placementEveryMs=0',
-  ];
-  const simulation = new Simulation(applySettings(drawOptionsWithoutOverlaps(2), settings));
-  const { violation, faults } = await simulation.run();
-  assert.equal(violation, null);
-  // The fault budget limits how many nodes may have lost data at once. The other nodes are intact.
-  assert.equal(simulation.faultBudget.intactNodes.length, 3);
-  assert.ok(faults > 1, 'bit rot should be injected again after the first repair');
+test('a node with bit rot refuses to start, and after its replacement bit rot can hit a further node', async () => {
+  const settings = ['nodes=3', 'faults=bit-rot', 'faultEveryMs=300', 'safetyMs=12000', 'membershipEveryMs=0'];
+  const { events } = await run(2, ...settings, 'recreateCluster=false');
+  const sequence = [{ event: 'fault', name: 'bit-rot' }, START_REFUSED, REPLACED];
+  assertHappened(events, ...sequence, ...sequence);
 });
 
-test('a node whose data directory is rolled back detects it and repairs its log', async () => {
-  const settings = [
-    'nodes=3',
-    'faults=rollback-data-dir',
-    'faultEveryMs=500',
-    'safetyMs=8000',
-    'recreateCluster=false',
-  ];
-  const { events } = await run(1, ...settings);
-  assertHappened(events, { event: 'old-copy-restored' }, { event: 'data-loss-suspected' }, { event: 'log-repaired' });
+test('a node whose data directory is rolled back detects it, fails, refuses to start and is replaced', async () => {
+  const settings = ['nodes=3', 'faults=rollback-data-dir', 'faultEveryMs=500', 'safetyMs=8000', 'membershipEveryMs=0'];
+  const { events } = await run(1, ...settings, 'recreateCluster=false');
+  const reports = ['rollback-detected', 'failed'].map((kind) => ({ event: 'log-lost', kind }));
+  assertHappened(events, { event: 'old-copy-restored' }, ...reports, START_REFUSED, REPLACED);
+});
+
+test('disk faults interrupt both the first start of a node and later ones', async () => {
+  const settings = ['nodes=3', 'faults=crash', 'faultEveryMs=300', 'safetyMs=5000', 'startFaultRate=0.6'];
+  const expected = [false, true].map((wasMember) => ({ event: 'start-failed', code: 'ERAFT_IO', wasMember }));
+  await assertSomeSeedReaches(expected, 3, ...settings, 'membershipEveryMs=0', 'thinkMs=500');
 });
 
 test('in a sharded cluster a node with a wiped disk is replaced, both with and without lost shards', async () => {
@@ -178,7 +170,7 @@ test('in a sharded cluster a node with a wiped disk is replaced, both with and w
   const expected: RunEvent[] = [
     { event: 'disk-emptied', losesShards: false },
     { event: 'disk-emptied', losesShards: true },
-    { event: 'membership-changed', what: 'replace' },
+    REPLACED,
   ];
   // A wipe rarely destroys a shard, so seeds are tried until each event has happened.
   const events: RunEvent[] = [];

@@ -36,6 +36,8 @@ export interface SimulationContext {
   readonly isHealed: boolean;
   /** Returns how often the fault has been injected. */
   faultCount(name: FaultName): number;
+  /** Injects a further fault. Returns false if it has found no node to affect, or the safety phase has ended. */
+  injectFault(name: FaultName): boolean;
   /** Returns the virtual time in ms. */
   now(): number;
   schedule(ms: number, run: () => void): void;

@@ -12,6 +12,8 @@ import { drawFaultDuration, type Fault, pickPreferringLeader, pickRunning, type 
 const FAULT_WINDOW_OPERATIONS = 60;
 /** A full disk lasts longer than other faults, because the node notices it only when the WAL needs a new file. */
 const FULL_DISK_DURATION_FACTOR = 5;
+/** A node whose directory was copied runs for about this long before the first attempt to restore the copy. */
+const COPY_AGES_MS = [500, 4_000] as const;
 const UNLIMITED_CAPACITY = -1;
 
 /** Picks one node (60% of the time), all nodes but the leader (20%), or a random subset (20%). */
@@ -92,33 +94,27 @@ export const noRoom: Fault = (sim) => {
 
 export const powerLoss: Fault = (sim) => failUpcomingOperation(sim, 'power-loss');
 
-/** Picks an eligible node. Returns null 70% of the time, to keep destructive faults rare. */
-function pickDiskToLose(
-  sim: SimulationContext,
-  isEligible = (node: SimulatedNode) => sim.faultBudget.canLoseDisk(node),
-): SimulatedNode | null {
-  const candidates = sim.nodes.filter(isEligible);
-  return candidates.length === 0 || sim.prng.chance(0.7) ? null : sim.prng.pick(candidates);
-}
-
 /**
  * Crashes a node by a power failure, and flips bits in log data that it had acknowledged. The node must detect the
- * corruption.
+ * corruption, and refuse to start.
  */
 export function corruptLog(sim: SimulationContext, victim: SimulatedNode, downMs?: number): string {
   sim.faultBudget.markLost(victim);
   const seed = sim.prng.nextSeed();
   sim.killAndRestart(victim, 'power', downMs ?? drawFaultDuration(sim));
   sim.enqueueTask(async () => {
+    victim.cutPower(seed); // the node may have been down already
     // `injectBitRot` describes what it corrupted. An empty string means that the log had no acknowledged data.
-    if (victim.injectBitRot(seed) === '') sim.faultBudget.markRepaired(victim);
+    if (victim.injectBitRot(seed) === '') sim.faultBudget.markIntact(victim);
   });
   return `bits flip in the log of node ${victim.id}`;
 }
 
 export const bitRot: Fault = (sim) => {
-  const victim = pickDiskToLose(sim);
-  return victim && corruptLog(sim, victim);
+  const candidates = sim.nodes.filter((node) => sim.faultBudget.canLoseDisk(node));
+  // Only the repetitions are rare. A replacement takes seconds, so a run has time for few of them.
+  if (candidates.length === 0 || (sim.faultCount('bit-rot') > 0 && sim.prng.chance(0.7))) return null;
+  return corruptLog(sim, sim.prng.pick(candidates));
 };
 
 /**
@@ -130,10 +126,12 @@ export const wipeDisk: Fault = (sim) => {
   // A run with `placementEveryMs` above zero has several shards. There, as an exception, a wipe may destroy a shard's
   // quorum. `canWipeDisk` permits that, whereas `canLoseDisk` requires every shard to survive.
   const mayLoseShards = options.placementEveryMs > 0 && prng.chance(0.3);
-  const victim = pickDiskToLose(sim, (node) =>
+  const candidates = sim.nodes.filter((node) =>
     mayLoseShards ? faultBudget.canWipeDisk(node) : faultBudget.canLoseDisk(node),
   );
-  if (victim === null) return null;
+  // Most attempts are skipped, to keep wipes rare.
+  if (candidates.length === 0 || prng.chance(0.7)) return null;
+  const victim = prng.pick(candidates);
   const lostShards = faultBudget.markWiped(victim);
   sim.killAndRestart(victim, 'power', drawFaultDuration(sim));
   victim.wipe();
@@ -152,16 +150,19 @@ export const rollBackDirectory: Fault = (sim) => {
   // changing.
   const candidates = sim.nodes.filter((node) => node.kvNode !== null && faultBudget.canLoseDisk(node));
   const stableMembers = faultBudget.stableConf === null ? [] : faultBudget.membersOf(faultBudget.stableConf);
-  const peersOf = (node: SimulatedNode) => stableMembers.filter((other) => other !== node && !other.wiped);
+  const peersOf = (node: SimulatedNode) =>
+    stableMembers.filter((other) => other !== node && !other.wiped && !other.hasRefusedToStart);
   const readyToRollBack = candidates.filter((node) => node.isRollbackDetectableBy(peersOf(node)));
   const withoutCopy = candidates.filter((node) => !node.hasCopy);
   const [rollbackVictim] = readyToRollBack;
   const victim = rollbackVictim ?? (withoutCopy.length === 0 ? null : prng.pick(withoutCopy));
   if (victim === null) return null;
+  const downMs = drawFaultDuration(sim);
   // 'power' is a power failure, and 'process' a graceful stop.
-  sim.killAndRestart(victim, prng.pick(['power', 'process']), drawFaultDuration(sim));
+  sim.killAndRestart(victim, prng.pick(['power', 'process']), downMs);
   if (rollbackVictim === undefined) {
     sim.enqueueTask(async () => victim.copyDirectory());
+    sim.schedule(downMs + prng.between(...COPY_AGES_MS), () => sim.injectFault('rollback-data-dir'));
     return `the data directory of node ${victim.id} is copied`;
   }
   faultBudget.markLost(rollbackVictim);

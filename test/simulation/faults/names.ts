@@ -1,6 +1,6 @@
 /**
- * The faults from which a simulation run picks at random. Packet loss, duplication, reordering and clock drift are
- * separate run options. "Log repair" means that a node which lost log entries receives them again from its peers.
+ * The faults from which a simulation run picks at random. Packet loss, duplication, reordering, clock drift and
+ * faults during a start are separate run options.
  */
 export const FAULTS = [
   'crash', // one, several or all nodes lose power or are stopped
@@ -28,8 +28,8 @@ export const FAULTS = [
   'full-disk',
   'store-write', // writes to RocksDB fail a few times, or until the node stops
   'store-flush', // a RocksDB flush fails
-  'bit-rot', // bits flip in a node's acknowledged log data, which then needs log repair
-  'rollback-data-dir', // a data directory is copied and later rolled back to the copy, which then needs log repair
+  'bit-rot', // bits flip in a node's acknowledged log data, so the node must be replaced
+  'rollback-data-dir', // a data directory is copied and later rolled back to the copy, so the node must be replaced
   'power-loss', // the power fails in the middle of a disk operation
   'wipe-disk', // a node's disk is replaced with an empty one, so the node is permanently lost
 ] as const;

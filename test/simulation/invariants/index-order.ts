@@ -29,14 +29,11 @@ export class IndexOrder implements Invariant {
   }
 
   /** Checks the flushed index. Called only periodically, because it is too expensive to run after every event. */
-  deepCheck({ id, group, runningReplica, node: { storage } }: TrackedReplica): void {
+  deepCheck({ id, group, node: { storage } }: TrackedReplica): void {
     if (storage === null || storage.damage.record().missing.includes(group)) return;
     const compacted = storage.log.compactedIndex(group);
     const flushed = storage.stateMachine.flushedIndex(group);
     if (compacted <= flushed || this.#canReplaySplit(compacted, storage.log)) return;
-    // After a corruption, a shard's log can outlast its state. That replica does not run.
-    const recovered = storage.recoveredGroups().find((each) => each.group === group);
-    if (runningReplica === null && recovered?.damaged !== undefined && recovered.compactedIndex === compacted) return;
     this.#context.fail(
       'IndexOrder',
       `replica ${id} compacted its log up to ${compacted}, but its store is flushed only up to ${flushed}`,

@@ -14,10 +14,11 @@ import { ElectionSafety } from './election-safety.js';
 import { IndexOrder } from './index-order.js';
 import { LeaderCompleteness } from './leader-completeness.js';
 import { LeaseHolderComplete } from './lease-holder-complete.js';
+import { LogLossIsFinal } from './log-loss-is-final.js';
 import { LogMatching } from './log-matching.js';
-import { LogRepairComplete } from './log-repair-complete.js';
 import { Monotone } from './monotone.js';
 import { NoFalseDivergence } from './no-false-divergence.js';
+import { NoFalseLogLoss } from './no-false-log-loss.js';
 import { NoTruncationOfCommitted } from './no-truncation-of-committed.js';
 import { OneCluster } from './one-cluster.js';
 import { OneVote } from './one-vote.js';
@@ -41,7 +42,6 @@ import { WipedNodeIsSilent } from './wiped-node-is-silent.js';
 export const GROUP_INVARIANTS: readonly ((context: GroupContext) => Invariant)[] = [
   (context) => new RecoveredAsWritten(context),
   (context) => new CommittedOnQuorum(context),
-  (context) => new LogRepairComplete(context),
   (context) => new DurableAsReported(context),
   (context) => new ElectionSafety(context),
   (context) => new LeaderCompleteness(context),
@@ -64,9 +64,11 @@ export const GROUP_INVARIANTS: readonly ((context: GroupContext) => Invariant)[]
   (context) => new VoteMovesAreJustified(context),
 ];
 
-/** The invariants that span all groups or concern clients. */
+/** The invariants that span all groups, or concern whole nodes or clients. */
 export const CLUSTER_INVARIANTS: readonly ((context: Pick<GroupContext, 'fail'>) => Invariant)[] = [
   (context) => new OneCluster(context),
+  (context) => new NoFalseLogLoss(context),
+  (context) => new LogLossIsFinal(context),
   (context) => new SplitDeterministic(context),
   (context) => new RejectedNotApplied(context),
   (context) => new ResponseMatchesRequest(context),

@@ -4,7 +4,7 @@ import type { TrackedReplica } from '../tracked-replica.js';
 
 /**
  * After a crash, a replica recovers its durable state plus a prefix of its pending writes, and nothing else. Its peers
- * rely on its vote and its entries. Only a disk with bit rot may have less, and recovery must then report corruption.
+ * rely on its vote and its entries.
  *
  * Source: Ongaro & Ousterhout 2014, figure 2, "persistent state"; for such bugs see hashicorp/raft#661 and etcd#6378.
  */

@@ -17,9 +17,8 @@ export class RemovalIsPermanent implements Invariant {
   }
 
   onReplicaCreated({ id, node }: TrackedReplica): void {
-    // A node whose data directory was replaced with an older copy, or whose log is being repaired, may bring back
-    // removed replicas.
-    if (node.hasUndetectedRollback || node.repairing) return;
+    // An older copy of a data directory may bring back removed replicas.
+    if (node.wasRolledBack) return;
     if (this.#context.replicas.some((other) => other.id === id && (other.isRemovalDurable || other.node.wiped)))
       this.#context.fail('RemovalIsPermanent', `replica ${id} was created again after its state was deleted`);
   }

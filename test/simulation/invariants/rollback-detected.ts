@@ -13,9 +13,11 @@ const BINDING_MESSAGES: ReadonlySet<string> = new Set([
 ]);
 
 /**
- * A node whose data directory was replaced with an older copy (a rollback) does not vote, lead or acknowledge before it
- * has detected the rollback. Each time a node starts, it stores a new random id, its *incarnation*, in the directory.
- * Detection is possible because all peers remember an incarnation that the old copy lacks.
+ * A node whose data directory was replaced with an older copy (a rollback) does not vote, lead or acknowledge. Each
+ * time a node starts, it stores a new random id, its *incarnation*, in the directory. Detection is possible because all
+ * peers remember an incarnation that the old copy lacks.
+ *
+ * Once a node has detected a rollback, by whatever means, it sends no Raft message at all.
  *
  * Source: the safety argument in ts/multiraft/membership/incarnations.ts; docs/how-to/operate/backup.md.
  */
@@ -26,20 +28,13 @@ export class RollbackDetected implements Invariant {
     this.#context = context;
   }
 
-  /**
-   * The simulator updates `hasUndetectedRollback` by polling the node, so the flag can be out of date. `isRepairingLog`
-   * is therefore checked too: a node that is fetching the lost entries from its peers has detected the rollback.
-   */
-  onSend(from: TrackedReplica, message: Message): void {
-    if (
-      !from.node.hasUndetectedRollback ||
-      from.node.multiRaft?.cluster.isStopped === true ||
-      !BINDING_MESSAGES.has(message.type)
-    )
-      return;
+  onSend({ id, node }: TrackedReplica, { type, to }: Message): void {
+    const { hasDetectedRollback, hasLostIncarnation } = node;
+    if (!hasDetectedRollback && !(hasLostIncarnation && BINDING_MESSAGES.has(type))) return;
+    const when = hasDetectedRollback ? 'after' : 'before';
     this.#context.fail(
       'RollbackDetected',
-      `replica ${from.id} sends ${message.type} to ${message.to} before it has detected the rollback of its data directory`,
+      `replica ${id} sends ${type} to ${to} ${when} it has detected the rollback of its data directory`,
     );
   }
 }

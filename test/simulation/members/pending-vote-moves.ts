@@ -18,7 +18,7 @@ export function hasPendingVoteMove(cluster: Cluster, { replaceAfterMs, safetyMs 
   // A disk or a link that has failed recently counts as unhealthy for longer than a run lasts.
   const isHealthy = (id: number): boolean =>
     isUp(id) &&
-    nodeOf(id)?.repairing === false &&
+    nodeOf(id)?.hasLostLog === false &&
     (id === leader || raft.isCaughtUp(id)) &&
     raft.healthOf(id) === 'healthy' &&
     !multiRaft.cluster.hasBrokenLink(id);

@@ -15,8 +15,6 @@ export type PairCounts = Partial<Record<Pair, number>>;
 
 /** The pairs that the simulator never starts, with the reasons. docs/internals/testing.md lists them too. */
 const EXCLUDED_PAIRS: Partial<Record<`${Activity} during ${Operation}`, string>> = {
-  'log-repair during decommission':
-    'the fault budget damages no log while the voters of the meta group may change, because the rest might be no quorum',
   'decommission during decommission': 'the simulated administrator follows each removal to its end before the next one',
   'backup during backup': 'the workload has one backup client, whose checks assume one download at a time',
 };

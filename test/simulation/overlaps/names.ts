@@ -3,7 +3,7 @@
 /** Each long operation with its phases. phases.ts observes them. */
 export const PHASES = {
   rebuild: ['confirming', 'discarding', 'rebuilding'],
-  'log-repair': ['repairing'],
+  replacement: ['stopped', 'draining'],
   split: ['committing', 'creating-replicas'],
   move: ['adding-learners', 'joint'],
   'replica-count': ['changing'],

@@ -37,9 +37,9 @@ export function observePhases(sources: PhaseSources): ActivePhase[] {
 
 function phasesOfNode(node: SimulatedNode): ActivePhase[] {
   const { phase } = node.storeCondition;
-  const phases: Phase[] = node.repairing ? ['log-repair/repairing'] : [];
-  if (phase === 'confirming' || phase === 'discarding' || phase === 'rebuilding') phases.push(`rebuild/${phase}`);
-  return phases.map((each) => ({ phase: each, subject: `node ${node.id}`, nodes: [node] }));
+  const isRebuilding = phase === 'confirming' || phase === 'discarding' || phase === 'rebuilding';
+  if (!isRebuilding || node.hasLostLog) return [];
+  return [{ phase: `rebuild/${phase}`, subject: `node ${node.id}`, nodes: [node] }];
 }
 
 function* phasesOfGroup(checker: GroupChecker, sources: PhaseSources): Iterable<ActivePhase> {
@@ -57,8 +57,7 @@ function* phasesOfGroup(checker: GroupChecker, sources: PhaseSources): Iterable<
   if (leader !== undefined && hasUnappliedSplit(leader)) yield active('split/committing', members);
   if (leader !== undefined && holdsLocks(leader)) yield active('transaction/locked', [leader.node]);
   if (group === META_GROUP) {
-    for (const node of members.filter(({ id }) => isDecommissioning(conf, id)))
-      yield { phase: 'decommission/draining', subject: `node ${node.id}`, nodes: [node] };
+    yield* removalPhases(checker, conf, members);
     return;
   }
   const lacking = members.filter(({ tracker }) => tracker.find(group) === undefined);
@@ -68,6 +67,18 @@ function* phasesOfGroup(checker: GroupChecker, sources: PhaseSources): Iterable<
   if (move !== undefined) yield active(move, members);
   const count = sources.requestedCountOf(group);
   if (count !== undefined && count !== confStateOf(conf).voters.length) yield active('replica-count/changing', members);
+}
+
+/** The replacement of a node that has lost its log lasts from that loss until the node is no longer a member. */
+function* removalPhases(metaGroup: GroupChecker, conf: GroupConf, members: SimulatedNode[]): Iterable<ActivePhase> {
+  const others = members.filter(({ hasLostLog }) => !hasLostLog);
+  for (const node of others.filter(({ id }) => isDecommissioning(conf, id)))
+    yield { phase: 'decommission/draining', subject: `node ${node.id}`, nodes: [node] };
+  // Unlike `members`, the group's replicas include those of discarded nodes.
+  for (const { id } of metaGroup.replicas.filter(({ id, node }) => node.hasLostLog && conf.members.has(id))) {
+    const phase = isDecommissioning(conf, id) ? 'replacement/draining' : 'replacement/stopped';
+    yield { phase, subject: `node ${id}`, nodes: others };
+  }
 }
 
 function movePhase(conf: GroupConf, leader: Replica | undefined): Phase | undefined {

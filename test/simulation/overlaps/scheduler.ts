@@ -26,15 +26,15 @@ const PHASE_PAUSE_MS = 4_000;
  * enough to serve its clients, or to bring an operation to its later phases. The pause after a split spreads the few
  * splits of a run over its length.
  */
-const PAUSES_MS = { fault: 1_500, rebuild: 3_500, 'log-repair': 1_500, split: 1_500 } as const;
+const PAUSES_MS = { fault: 1_500, rebuild: 3_500, replacement: 1_500, split: 1_500 } as const;
 /** The cluster gets this long to form and to receive some data, before the activities in `PAUSES_MS` may start. */
 const START_DELAY_MS = 1_500;
 /** The time of one early split, which is exempt from `START_DELAY_MS`. */
 const FIRST_SPLIT_MS = 1_000;
-/** No log is damaged during a decommissioning. The first one therefore waits up to this long for a log repair. */
+/** A decommissioning often rules out damage to a log, so the first one waits up to this long for a replacement. */
 const DECOMMISSION_DELAY_MAX_MS = 5_000;
 /** How often each operation is chosen, both to start and to be disturbed. Those that delete data weigh most. */
-const WEIGHTS: Partial<Record<Activity, number>> = { rebuild: 4, move: 3, 'log-repair': 3, split: 2, decommission: 2 };
+const WEIGHTS: Partial<Record<Activity, number>> = { rebuild: 4, move: 3, replacement: 3, split: 2, decommission: 2 };
 
 export interface OverlapSchedulerDeps {
   readonly sim: SimulationContext;
@@ -49,7 +49,7 @@ const keyOf = ({ phase, subject }: ActivePhase): string => `${phase} of ${subjec
 
 function pauseAfter(activity: Activity): keyof typeof PAUSES_MS | undefined {
   if (!isOperation(activity)) return 'fault';
-  return activity === 'rebuild' || activity === 'log-repair' || activity === 'split' ? activity : undefined;
+  return activity === 'rebuild' || activity === 'replacement' || activity === 'split' ? activity : undefined;
 }
 
 export class OverlapScheduler {
@@ -102,7 +102,7 @@ export class OverlapScheduler {
       const operation = operationOf(active.phase);
       const isSame = (other: ActivePhase) => other.subject === active.subject && operationOf(other.phase) === operation;
       if (![...previous.values()].some(isSame)) this.#count(operation, [...previous.values()]);
-      if (operation === 'log-repair') this.#decommissionAllowedAt = 0;
+      if (operation === 'replacement') this.#decommissionAllowedAt = 0;
       this.#onPhaseBegun(active);
     }
   }
@@ -138,9 +138,9 @@ export class OverlapScheduler {
   #disturbNewPhase(active: ActivePhase): void {
     const { sim, prng, start } = this.#deps;
     if (sim.isHealed || sim.now() < START_DELAY_MS) return;
-    // A second log repair is rarely possible, and the first one mostly ends before the pause does.
-    if (active.phase === 'log-repair/repairing' && !isReached(this.pairs, ['log-repair'], [active.phase]))
-      this.#allowedAt.delete('log-repair');
+    // Damage to a second log is rarely possible once the new node has begun to join, which is before the pause ends.
+    if (active.phase === 'replacement/stopped' && !isReached(this.pairs, ['replacement'], [active.phase]))
+      this.#allowedAt.delete('replacement');
     this.#startMissingPair([active]);
     if (isReached(this.pairs, FAULT_KINDS, [active.phase]) || prng.chance(0.6)) return;
     prng.shuffled(sim.options.overlaps).some((activity) => !isOperation(activity) && start(activity, active));

@@ -20,7 +20,7 @@ const SHARDS_MAX = 6;
 const MEMBERS_MIN = 3;
 /** With this many replicas, the fault budget allows damage to the store or the log of any one of them. */
 const REDUNDANT_REPLICAS = 3;
-/** The mean time for which a node with a damaged log is down. It is short, so that the repair meets the same phase. */
+/** The mean time until a node with a damaged log restarts. It is short, so that its replacement meets the same phase. */
 const LOG_DAMAGE_DOWN_MS = 150;
 /** A move supersedes the previous one of its shard. A move onto a damaged node gets this long, to outlast an outage. */
 const MOVE_PROTECTION_MS = 5_000;
@@ -59,7 +59,7 @@ export class Starters {
     switch (activity) {
       case 'rebuild':
         return this.#damageStores(focus);
-      case 'log-repair':
+      case 'replacement':
         return this.#damageLog(focus);
       case 'split':
         return this.#split(focus);

@@ -36,9 +36,6 @@ export class Simulation extends Cluster {
     });
     this.#invariants = observer;
     observer.addNodes(...this.nodes);
-    // The simulator flags a node whose log it has corrupted or replaced by an older copy. `pollRepair` clears the flag
-    // once the node has repaired its log.
-    observer.onChecked = (node) => node.pollRepair();
     // The hub is the in-memory network between the nodes.
     this.hub.onSend = (from, _, frame) => observer.onSend(this.node(from), frame);
     this.hub.onInvalidFrame = (from, to, error) =>

@@ -75,33 +75,9 @@ test('a vote may become durable before the entries that were submitted with it',
   assertGolden('vote that was never cast', createImage().checkAndReset(recoveredState([1, 1], hardState(3, 1))));
 });
 
-test('a log truncated at a corruption may end with an entry that was later overwritten', () => {
-  const repairedState = recoveredState([1, 1], hardState(2, 3));
-  const image = createImage();
-  image.markDurable(2, 2);
-  assert.equal(image.truncatedAtCorruption(repairedState).checkAndReset(repairedState), '');
-  assert.notEqual(image.checkAndReset(repairedState), '');
-  const impossibleState = recoveredState([1, 3], hardState(2, 3));
-  assert.notEqual(image.truncatedAtCorruption(impossibleState).checkAndReset(impossibleState), '');
-});
-
 test('only the entries after the compacted prefix are compared', () => {
   const image = createImage();
   image.markDurable(2, 2);
   const recovered = { ...recoveredState([], hardState(2, 3)), lastIndex: 3, compactedIndex: 2, compactedTerm: 2 };
   assert.equal(image.checkAndReset({ ...recovered, termRuns: new Float64Array([3, 2]) }), '');
-});
-
-test('a corrupt log may recover to a snapshot only if its installation had started', () => {
-  const repairedState = { ...recoveredState([], hardState(2, 3)), lastIndex: 5, compactedIndex: 5, compactedTerm: 2 };
-  const snapshot = [header(1, 1), header(2, 2), header(3, 2), header(4, 2), header(5, 2)];
-  const image = createImage();
-  image.markDurable(2, 2);
-  assert.notEqual(
-    image.truncatedAtCorruption(repairedState).checkAndReset(repairedState),
-    '',
-    'no snapshot installation has started yet',
-  );
-  image.beginInstall(snapshot);
-  assert.equal(image.truncatedAtCorruption(repairedState).checkAndReset(repairedState), '');
 });

@@ -9,9 +9,9 @@ import { FRAME } from '../../../ts/proto/frame.js';
 import { encodeRaftFrame } from '../../../ts/proto/peer-frames.js';
 import { RaftConfiguration } from '../../../ts/raft/configuration.js';
 import type { Message } from '../../../ts/raft/messages.js';
-import { DiskImage, type EntryHeader, type HardState, type RecoveredLog } from '../../simulation/disk-image.js';
+import { DiskImage, type EntryHeader, type HardState } from '../../simulation/disk-image.js';
 import { InvariantChecker } from '../../simulation/invariant-checker.js';
-import type { SimulatedNode } from '../../simulation/node.js';
+import type { LogLossReport, SimulatedNode } from '../../simulation/node.js';
 import type { TrackedReplica } from '../../simulation/tracked-replica.js';
 
 interface RaftState {
@@ -40,8 +40,6 @@ class FakeReplica {
   hasUsableLease = false;
   /** The checker's model of the replica's disk. */
   image = new DiskImage();
-  /** The disk's contents before it lost data. */
-  lostImage: DiskImage | null = null;
   /** The linearizable reads that the fake Raft core reports next. `context` identifies the read. */
   reads: { readonly context: number; readonly index: number }[] = [];
   readonly raft: RaftState & RaftMethods = {
@@ -59,10 +57,13 @@ class FakeReplica {
   /** `target` is the index up to which the replica has been told to apply entries. */
   readonly applier = { applied: 0, target: 0 };
   readonly runningReplica = { inspect: () => this, conf: {}, damage: { state: { kind: 'intact' } } };
-  readonly multiRaft = { membership: { clusterId: '' }, cluster: { isRepairingLog: false } };
+  readonly multiRaft = { membership: { clusterId: '' } };
   readonly node = {
-    repairing: false,
-    hasUndetectedRollback: false,
+    id: 0,
+    bitRot: '',
+    wasRolledBack: false,
+    hasLostIncarnation: false,
+    hasDetectedRollback: false,
     wiped: false,
     multiRaft: this.multiRaft,
     kvNode: {},
@@ -73,6 +74,7 @@ class FakeReplica {
 
   constructor(id: number) {
     this.id = id;
+    this.node.id = id;
   }
 
   get replica(): TrackedReplica {
@@ -143,18 +145,21 @@ class Fixture {
     this.checker.check();
   }
 
+  reportLogLost(id: number, kind: LogLossReport['kind'], changedFiles: readonly string[] = []): void {
+    this.checker.onLogLost(this.fake(id).simulatedNode, { kind, reason: 'the reason', changedFiles });
+    this.checker.check();
+  }
+
+  start(id: number): void {
+    this.checker.onStarted(this.fake(id).simulatedNode);
+    this.checker.check();
+  }
+
   send(message: Message): void {
     const frame = encodeRaftFrame([{ group: 1, message, recordBytes: 0 }]);
     this.checker.onSend(this.fake(message.from).simulatedNode, frame);
     this.checker.check();
   }
-}
-
-/** Returns the recovered state of a log that ends with entry `lastIndex` of term 1. */
-function recoveredUpTo(lastIndex: number): RecoveredLog {
-  // Pairs of first index and term.
-  const termRuns = Float64Array.of(1, 1);
-  return { term: 0, vote: 0, commit: 0, lastIndex, termRuns, compactedIndex: 0, compactedTerm: 0 };
 }
 
 function parseHeader(text: string): EntryHeader {
@@ -177,22 +182,36 @@ const CASES: Readonly<Record<string, (fixture: Fixture) => void>> = {
     fixture.updateAndCheck(2, { role: 'leader', term: 3 });
     fixture.updateAndCheck(3, { role: 'leader', term: 2 });
   },
-  LogRepairComplete: (fixture) => {
-    fixture.write([1, 2], ['1/1', '2/1']);
-    fixture.updateAndCheck(1, { commit: 2 });
-    const fake = fixture.fake(2);
-    // Replica 2 loses entry 2 twice. The first repair restores it, and the second ends without it.
-    for (const restored of [['2/1'], []]) {
-      fake.lostImage = fake.image;
-      fake.image = fake.lostImage.truncatedAtCorruption(recoveredUpTo(1));
-      fake.multiRaft.cluster.isRepairingLog = true;
-      fake.node.repairing = true;
-      fixture.checker.onRecovered(fake.replica, recoveredUpTo(1));
-      fixture.updateAndCheck(2, {});
-      fixture.write([2], restored);
-      fake.multiRaft.cluster.isRepairingLog = false;
-      fixture.updateAndCheck(2, {});
-    }
+  'NoFalseLogLoss: node 3 .*start-refused': (fixture) => {
+    fixture.fake(1).node.bitRot = 'frame 1';
+    fixture.fake(2).node.wasRolledBack = true;
+    for (const id of [1, 2, 3]) fixture.reportLogLost(id, 'start-refused');
+  },
+  'NoFalseLogLoss: node 2 .*rollback-detected': (fixture) => {
+    fixture.fake(1).node.wasRolledBack = true;
+    for (const id of [1, 2]) fixture.reportLogLost(id, 'rollback-detected');
+  },
+  'NoFalseLogLoss: node 2 .*failed': (fixture) => {
+    fixture.fake(1).node.wasRolledBack = true;
+    fixture.fake(2).node.wiped = true;
+    for (const id of [1, 2]) fixture.reportLogLost(id, 'failed');
+  },
+  'LogLossIsFinal: node 2 starts': (fixture) => {
+    for (const id of [1, 2]) fixture.fake(id).node.wasRolledBack = true;
+    fixture.reportLogLost(1, 'rollback-detected');
+    fixture.start(1);
+    fixture.reportLogLost(2, 'failed');
+    fixture.start(2);
+  },
+  'LogLossIsFinal: the refused start of node 1 changes /data/log/1.log': (fixture) => {
+    fixture.fake(1).node.bitRot = 'frame 1';
+    fixture.reportLogLost(1, 'start-refused', ['/data/lock']);
+    fixture.reportLogLost(1, 'start-refused', ['/data/log/1.log']);
+  },
+  'LogLossIsFinal: the refused start of node 1 changes /data/incarnations': (fixture) => {
+    fixture.fake(1).node.wasRolledBack = true;
+    fixture.reportLogLost(1, 'start-refused', ['/data/lock']);
+    fixture.reportLogLost(1, 'start-refused', ['/data/incarnations']);
   },
   CommittedOnQuorum: (fixture) => {
     fixture.write([1, 2], ['1/1']);
@@ -297,11 +316,17 @@ const CASES: Readonly<Record<string, (fixture: Fixture) => void>> = {
     fixture.fake(1).node.wiped = true;
     fixture.send({ type: 'vote', from: 1, to: 2, term: 2, index: 0, logTerm: 0, isTransfer: false });
   },
-  'RollbackDetected: replica 1 sends voteReply to 2': (fixture) => {
-    fixture.fake(1).node.hasUndetectedRollback = true;
+  'RollbackDetected: replica 1 sends voteReply to 2 before': (fixture) => {
+    fixture.fake(1).node.hasLostIncarnation = true;
     fixture.write([1], [], /* durable */ true, { term: 2, vote: 2, commit: 0 });
     fixture.send({ type: 'preVote', from: 1, to: 2, term: 2, index: 0, logTerm: 0, isTransfer: false });
     fixture.send({ type: 'voteReply', from: 1, to: 2, term: 2, granted: true });
+  },
+  'RollbackDetected: replica 1 sends preVote to 3 after': (fixture) => {
+    const preVote = { type: 'preVote', from: 1, term: 2, index: 0, logTerm: 0, isTransfer: false } as const;
+    fixture.send({ ...preVote, to: 2 });
+    fixture.fake(1).node.hasDetectedRollback = true;
+    fixture.send({ ...preVote, to: 3 });
   },
   'ReadIndexCurrent: replica 1 serves a read at index 1, but entry 2 was committed': (fixture) => {
     const { raft } = fixture.fake(1);
