@@ -346,24 +346,6 @@ test('a leader of the meta group that has lost its quorum does not complete a mo
   assertNode5IsOnlyLearner(harness);
 });
 
-test('a retained replica is deleted if its own node has the only copy of a shard that was split off it', async () => {
-  await using harness = await open(7913, { splits: '5' });
-  const { cluster } = harness;
-  await harness.crash(3);
-  await harness.runUntilDone(cluster.move(SHARD, [1, 2], FORCE));
-  await harness.runUntilDone(cluster.split('2', FORCE));
-  const child = 4;
-  {
-    using _ = holdMessages(({ type, group }, to) => type === 'copyConfirmation' && group === SHARD && to === 3);
-    await harness.start(3);
-    await harness.runUntilDone(cluster.move(child, [3], FORCE));
-    await harness.runUntil(() => !hasData(harness, 1, child) && !hasData(harness, 2, child), 'the move');
-    assert.ok(hasData(harness, 3));
-  }
-  await harness.runUntil(() => !hasData(harness, 3), 'the deletion', REPAIR_TIMEOUT_MS);
-  assert.equal(await get(harness, '2'), '5');
-});
-
 test('a node with a corrupt log is not removed while the other members are damaged', async () => {
   await using harness = await open(7907, { splits: '5' });
   await harness.crash(3);

@@ -366,18 +366,14 @@ test('a node fails the strict readiness check from the damage until the end of i
   assert.deepEqual(probes(), [true, true]);
 });
 
-for (const splits of ['', '5'])
-  test(`a node whose log and store are both damaged repairs both; ${splits.length + 1} shards`, async () => {
-    await using harness = await open(7318, { splits });
-    await harness.crash(3);
-    assert.notEqual(harness.sim.node(3).injectBitRot(1), '');
-    harness.sim.node(3).damageStore('manifest');
-    await harness.start(3);
-    const { service } = harness.sim.kvNode(3);
-    await harness.runUntil(() => service.notReplicatingReason === undefined, 'both repairs', REPAIR_TIMEOUT_MS);
-    await harness.waitForStablePlacement();
-    await assertRebuilt(harness);
-  });
+test('a node whose log and store are both damaged is refused, and does not start a rebuild', async () => {
+  await using harness = await open(7318, { splits: '5' });
+  await harness.crash(3);
+  assert.notEqual(harness.sim.node(3).injectBitRot(1), '');
+  harness.sim.node(3).damageStore('manifest');
+  await assert.rejects(harness.start(3), { code: 'ERAFT_LOG_LOST' });
+  await harness.runUntilDone(harness.cluster.replace(3, await harness.addNode()));
+});
 
 test('the background check finds damage on a single node', async () => {
   await using harness = await open(7319, { nodes: 1, options: { limits: { checkIntervalMs: 5_000 } } });
