@@ -11,6 +11,7 @@ import { SupervisedNode } from '../../../ts/cli/cluster/supervised-node.js';
 import { EXIT } from '../../../ts/cli/exit.js';
 import type { ClusterStatus } from '../../../ts/client.js';
 import { CLI_PATH, type CliResult, cleanEnvironment, eraft } from '../../support/cli.js';
+import { corruptLog } from '../../support/corrupt-log.js';
 import { withTempDir } from '../../support/directories.js';
 import { eventually } from '../../support/eventually.js';
 import { goldenFile } from '../../support/golden.js';
@@ -218,10 +219,29 @@ describe('a local cluster', () => {
     assert.equal((await run('get', 'greeting')).stdout, 'hello');
   });
 
+  test('a node that finds its log corrupt after a crash is not restarted again, and the others keep serving', async () => {
+    const pid = supervisor.pid(3);
+    const outputOffset = supervisor.output.length;
+    // The supervisor is paused, so that it cannot restart the node before its log is corrupt.
+    supervisor.child.kill('SIGSTOP');
+    process.kill(pid, 'SIGKILL');
+    corruptLog(join(dataDir, 'node-3'));
+    supervisor.child.kill('SIGCONT');
+    await supervisor.waitForOutput(/ERAFT_LOG_LOST[\s\S]*^eraft: node 3 .*exit 7.*\n/m, outputOffset);
+    assertGolden('node with a lost log', /^eraft: node 3 .*exit 7.*/m.exec(supervisor.output)?.[0] ?? '');
+    assert.equal((await run('get', 'greeting', '--timeout-ms', '20000')).stdout, 'hello');
+  });
+
   test('when the supervisor is killed, its nodes exit', async () => {
     const pids = [1, 2, 3].map((id) => supervisor.pid(id));
     await supervisor.end('SIGKILL');
     await Promise.all(pids.map(waitForExit));
+  });
+
+  test('when a majority of the nodes have corrupt logs, the supervisor exits with 7', async () => {
+    corruptLog(join(dataDir, 'node-2'));
+    supervisor = new Supervisor(dataDir);
+    assert.equal(await supervisor.end(), EXIT.logLost, supervisor.output);
   });
 });
 
@@ -262,6 +282,7 @@ function superviseFailing(program: string, environment = {}): Promise<{ exitCode
     new SupervisedNode(plan, environment, {
       onLogLine: (_, text) => lines.push(text),
       onRestart: () => assert.fail('the node must not be restarted'),
+      onLogLost: () => assert.fail('the node has no log'),
       onStartupFailure: (_, exitCode) => resolve({ exitCode, lines }),
     }).start();
     process.execPath = execPath;

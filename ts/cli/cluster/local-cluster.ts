@@ -41,8 +41,8 @@ export interface LocalClusterOptions {
   readonly logLevel: string;
 }
 
-/** The reason for stopping the cluster: a signal, or the exit code of a node that failed to start. */
-type StopReason = { readonly signal: string } | { readonly startupExitCode: ExitCode };
+/** The reason for stopping the cluster: a signal, or the exit code of a node without which it cannot run. */
+type StopReason = { readonly signal: string } | { readonly nodeExitCode: ExitCode };
 
 export async function runCluster(options: LocalClusterOptions, io: Io): Promise<ExitCode> {
   const log = openLogWriter((lines) => `eraft: dropped ${lines} log lines because the output was not being read\n`);
@@ -53,22 +53,16 @@ export async function runCluster(options: LocalClusterOptions, io: Io): Promise<
   });
   for (const signal of stopSignals()) process.on(signal, () => requestStop({ signal }));
   const plans = await planNodes(options);
-  const events: SupervisorEvents = {
-    onLogLine: (id, text) => printLine(`node ${id} | ${text}`),
-    onRestart: (id, cause, delayMs) => printLine(`eraft: node ${id} exited (${cause}); restarting it in ${delayMs} ms`),
-    onStartupFailure: (id, exitCode) => {
-      printLine(`eraft: node ${id} failed to start (exit ${exitCode}); see its message above`);
-      requestStop({ startupExitCode: exitCode as ExitCode });
-    },
-  };
+  const lostIds = new Set<number>();
+  const events = supervisorEvents(plans.length, lostIds, printLine, requestStop);
   const nodes = plans.map((plan) => new SupervisedNode(plan, io.environment, events));
   const cancellation = new AbortController();
   let stoppedCleanly: readonly boolean[] = [];
   let reason: StopReason;
   try {
     for (const node of nodes) node.start();
-    const announced = Promise.all(nodes.map((node) => node.serving)).then(() =>
-      prepareAndAnnounce(options, plans, io, printLine, cancellation.signal),
+    const announced = Promise.all(nodes.map((node) => node.started)).then(() =>
+      prepareAndAnnounce(options, plans, lostIds, io, printLine, cancellation.signal),
     );
     await Promise.race([announced, stopRequested]); // throws if the preparation fails
     reason = await stopRequested;
@@ -77,15 +71,42 @@ export async function runCluster(options: LocalClusterOptions, io: Io): Promise<
     cancellation.abort();
     stoppedCleanly = await Promise.all(nodes.map((node) => node.stop()));
   }
-  if ('startupExitCode' in reason) return reason.startupExitCode;
+  if ('nodeExitCode' in reason) return reason.nodeExitCode;
   printLine('eraft: stopped; the data is kept');
   return stoppedCleanly.every(Boolean) ? EXIT.ok : EXIT.failure;
+}
+
+/** Reports what happens to the nodes, and collects in `lostIds` those that have lost part of their log. */
+function supervisorEvents(
+  nodeCount: number,
+  lostIds: Set<number>,
+  printLine: (text: string) => void,
+  requestStop: (reason: StopReason) => void,
+): SupervisorEvents {
+  return {
+    onLogLine: (id, text) => printLine(`node ${id} | ${text}`),
+    onRestart: (id, cause, delayMs) => printLine(`eraft: node ${id} exited (${cause}); restarting it in ${delayMs} ms`),
+    onStartupFailure: (id, exitCode) => {
+      printLine(`eraft: node ${id} failed to start (exit ${exitCode}); see its message above`);
+      requestStop({ nodeExitCode: exitCode as ExitCode });
+    },
+    onLogLost: (id) => {
+      lostIds.add(id);
+      const hasQuorum = 2 * lostIds.size < nodeCount;
+      const nextStep = hasQuorum
+        ? 'To regain all nodes, copy the data to a new cluster; see docs/how-to/operate/troubleshoot.md'
+        : 'The other nodes are no quorum; see docs/how-to/operate/quorum-loss.md';
+      printLine(`eraft: node ${id} has lost part of its log (exit ${EXIT.logLost}), and is not restarted. ${nextStep}`);
+      if (!hasQuorum) requestStop({ nodeExitCode: EXIT.logLost });
+    },
+  };
 }
 
 /** Waits for a leader, creates the shards and prints the banner. After a cancellation, it starts no further step. */
 async function prepareAndAnnounce(
   options: LocalClusterOptions,
   plans: readonly NodePlan[],
+  lostIds: ReadonlySet<number>,
   io: Io,
   printLine: (text: string) => void,
   cancellation: AbortSignal,
@@ -95,7 +116,8 @@ async function prepareAndAnnounce(
   if (leader === undefined || cancellation.aborted) return;
   savePorts(options.dataDir, plans);
   const shards = options.shards === 1 ? 1 : await splitStore(endpointsOf(plans), options.shards, token, printLine);
-  if (!cancellation.aborted) await write(io.stdout, startupBanner(options, plans, leader, shards));
+  const running = plans.filter(({ id }) => !lostIds.has(id));
+  if (!cancellation.aborted) await write(io.stdout, startupBanner(options, running, leader, shards));
 }
 
 async function planNodes(options: LocalClusterOptions): Promise<NodePlan[]> {

@@ -39,6 +39,8 @@ export interface SupervisorEvents {
   onRestart(id: number, cause: string, delayMs: number): void;
   /** Called for an error status before the node ever served. It is not restarted, because it would fail again. */
   onStartupFailure(id: number, exitCode: number): void;
+  /** Called when the node has lost part of its log. It is not restarted, because every start would be refused. */
+  onLogLost(id: number): void;
 }
 
 type ProcessExit = [code: number | null, signal: NodeJS.Signals | null];
@@ -51,15 +53,15 @@ export class SupervisedNode {
   readonly #backoff = new Backoff(systemClock({ keepAlive: true }), /* no jitter */ () => 0, RESTART_BACKOFF);
   #stopping = false;
   #exitHandled: Promise<void> = Promise.resolve();
-  #resolveServing: () => void = () => undefined;
+  #resolveStarted: () => void = () => undefined;
   /**
-   * True once the node has served. Its configuration and data directory are then known to work, so any later exit leads
-   * to a restart.
+   * True once the node has served. Its configuration and data directory are then known to work, so a later failure
+   * leads to a restart.
    */
   #hasServed = false;
-  /** Resolves when the node serves for the first time. */
-  readonly serving = new Promise<void>((resolve) => {
-    this.#resolveServing = resolve;
+  /** Resolves when the node serves for the first time, or has lost part of its log and never will. */
+  readonly started = new Promise<void>((resolve) => {
+    this.#resolveStarted = resolve;
   });
 
   constructor(plan: NodePlan, environment: Readonly<Record<string, string | undefined>>, events: SupervisorEvents) {
@@ -96,13 +98,18 @@ export class SupervisedNode {
   #onStdoutLine(text: string): void {
     if (text !== SERVING_MARKER) return;
     this.#hasServed = true;
-    this.#resolveServing();
+    this.#resolveStarted();
   }
 
   #onExit(code: number | null, signal: NodeJS.Signals | null, startedAt: number): void {
     this.#child = undefined;
     if (this.#stopping) return;
     const { id } = this.#plan;
+    if (code === EXIT.logLost) {
+      this.#events.onLogLost(id);
+      this.#resolveStarted();
+      return;
+    }
     if (!this.#hasServed && code !== null && code !== 0) {
       this.#events.onStartupFailure(id, code);
       return;
