@@ -22,8 +22,8 @@ groups:
           summary: "{{ $labels.instance }} is not responding."
           runbook_url: docs/how-to/operate/runbook.md#eraftnodedown
           remedy: >-
-            Restart the node and read its log. If its disk is lost, start a new node with --join and run `eraft node
-            replace OLD NEW`. Do not stop another node until then.
+            Read the node's log, and restart it. If its disk is lost, or it reports ERAFT_LOG_LOST, start a new node
+            with --join and run `eraft node replace OLD NEW`. Until then, keep its data, and do not stop another node.
 
       - alert: EraftNoLeader
         expr: eraft_leader_id == 0
@@ -233,15 +233,6 @@ groups:
           runbook_url: docs/how-to/operate/runbook.md#eraftdiskslow
           remedy: >-
             Put the data directory on a local SSD, and move other workloads off that disk.
-
-      - alert: EraftLogDamaged
-        expr: eraft_log_damaged == 1
-        labels: { severity: warning }
-        annotations:
-          summary: "The Raft log of {{ $labels.instance }} is corrupt or was rolled back to an older copy."
-          runbook_url: docs/how-to/operate/runbook.md#eraftlogdamaged
-          remedy: >-
-            Keep all other nodes running until this node has repaired its log. Then check its disk.
 
       - alert: EraftStoreDamaged
         expr: eraft_store_damaged == 1

@@ -278,19 +278,6 @@ tests:
         eval_time: 12m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
-  - name: "EraftLogDamaged: fires immediately"
-    interval: 1m
-    input_series:
-      - { series: 'eraft_log_damaged{job="eraft", instance="bad"}', values: "0 1" }
-      - { series: 'eraft_log_damaged{job="eraft", instance="good"}', values: "0 0" }
-    promql_expr_test:
-      - expr: count by (instance) (ALERTS{alertname="EraftLogDamaged", alertstate="firing"})
-        eval_time: 0m
-        exp_samples: []
-      - expr: count by (instance) (ALERTS{alertname="EraftLogDamaged", alertstate="firing"})
-        eval_time: 1m
-        exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
-
   - name: "EraftStoreDamaged: fires unless the rebuild begins soon"
     interval: 1m
     input_series:

@@ -8,11 +8,13 @@ import { randomBytes } from 'node:crypto';
 import { cpSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, test } from 'node:test';
+import { EXIT } from '../../../ts/cli/exit.js';
 import type { Client } from '../../../ts/client.js';
 import type { Diagnosis } from '../../../ts/doctor/diagnose.js';
 import { openStorage } from '../../../ts/storage/index.js';
 import { issueNodeCert, pemPathsIn, writePemFiles } from '../../support/certificates.js';
 import { eraft } from '../../support/cli.js';
+import { corruptLog } from '../../support/corrupt-log.js';
 import { withTempDir } from '../../support/directories.js';
 import { eventually } from '../../support/eventually.js';
 import { EXECUTABLE, ProcessCluster } from '../../support/process-cluster.js';
@@ -170,17 +172,21 @@ const OUTAGES: Readonly<Record<string, Outage>> = {
     finding: 'node-unhealthy',
     probes: [503, 503],
   },
+  'the log of a node is corrupt': {
+    inject: (setup) => loseLog(setup, corruptLog),
+    alerts: ['NodeDown', 'ShardsUnderReplicated'],
+    finding: 'node-unreachable',
+  },
   'a node was rolled back while another is down': {
     async inject(setup) {
       const copy = join(setup.dir, 'copy');
       await whileStopped(setup, (dataDir) => cpSync(dataDir, copy, { recursive: true }));
       await setup.cluster.kill(2);
       await setup.client.put(KEY, 'lost by node 3');
-      await whileStopped(setup, (dataDir) => replaceDirectory(dataDir, copy));
+      await loseLog(setup, (dataDir) => replaceDirectory(dataDir, copy));
     },
-    alerts: ['LogDamaged', 'NoLeader', 'ShardsUnavailable'],
-    finding: 'node-unhealthy',
-    probes: [503, 503],
+    alerts: ['NodeDown', 'NoLeader', 'ShardsUnavailable'],
+    finding: 'no-quorum',
   },
   'a disk has lost synced writes, and its node formed a quorum with a lagging one': {
     async inject({ cluster, client, dir }) {
@@ -316,6 +322,12 @@ async function whileStopped({ cluster }: Setup, change: (dataDir: string) => unk
   await cluster.waitForExit(3);
   await change(cluster.dataDir(3));
   await cluster.start(3);
+}
+
+/** Makes node 3 lose part of its log. It exits, either before or after it has begun to serve. */
+async function loseLog(setup: Setup, change: (dataDir: string) => unknown): Promise<void> {
+  await whileStopped(setup, change).catch((error) => assert.match(String(error), /ERAFT_LOG_LOST/));
+  assert.equal(await setup.cluster.waitForExit(3), EXIT.logLost);
 }
 
 function replaceDirectory(dir: string, replacement: string): void {
