@@ -1,10 +1,12 @@
-// Tests a cluster of three real processes against full disks, wiped data directories, corrupt logs and log compaction.
+// Tests a cluster of three real processes against full disks, wiped or rolled-back data directories, corrupt logs and
+// log compaction.
 //
 // Needs: Linux, gcc
 import assert from 'node:assert/strict';
-import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
+import { EXIT } from '../../../ts/cli/exit.js';
 import { type Client, EraftError } from '../../../ts/client.js';
 import { eventually } from '../../support/eventually.js';
 import { ProcessCluster } from '../../support/process-cluster.js';
@@ -101,7 +103,12 @@ test('a node whose data directory was wiped does not count towards a quorum unde
   });
 });
 
-test('a node with a corrupt acknowledged entry reports the corruption, repairs its log and counts towards a quorum again', async () => {
+async function assertRefusesToStart(cluster: ProcessCluster, id: number): Promise<void> {
+  await assert.rejects(cluster.start(id), /ERAFT_LOG_LOST/);
+  assert.equal(await cluster.waitForExit(id), EXIT.logLost);
+}
+
+test('a node with a corrupt acknowledged entry refuses every start and keeps its log, and the others keep serving', async () => {
   await withCluster({}, async (cluster) => {
     const leader = await cluster.leader();
     const client = await cluster.client();
@@ -110,7 +117,7 @@ test('a node with a corrupt acknowledged entry reports the corruption, repairs i
       // Every node needs k25 and a later WAL write, because damage to the last write looks like a torn write.
       if (i === 25 || i === 49) await waitForCatchUp(client);
     }
-    const [damaged = 1, third = 1] = cluster.ids.filter((id) => id !== leader);
+    const [damaged = 1] = cluster.ids.filter((id) => id !== leader);
     await cluster.kill(damaged);
     // Flip one bit of key k25 in the WAL segment file that contains it.
     const logDir = join(cluster.dataDir(damaged), 'log');
@@ -122,18 +129,38 @@ test('a node with a corrupt acknowledged entry reports the corruption, repairs i
     const offset = bytes.indexOf('k25');
     bytes[offset] = (bytes[offset] ?? 0) ^ 1;
     writeFileSync(segment, bytes);
-    await cluster.start(damaged);
-    await cluster.waitForLog(damaged, '"event":"log-repaired"');
-    assert.match(cluster.log(damaged), /"event":"log-damaged"/);
-    const damagedFiles = readdirSync(logDir).filter((name) => name.endsWith('.damaged'));
-    assert.deepEqual(
-      damagedFiles.map((name) => readFileSync(join(logDir, name)).equals(bytes)),
-      [true],
-      'the corrupt segment must be preserved unchanged',
-    );
-    // Without the third node, a write needs the repaired node's acknowledgement.
-    await cluster.kill(third);
-    await client.put('it counts again', 'yes', { timeoutMs: 20_000 });
+    const readLog = () => readdirSync(logDir).map((name) => [name, readFileSync(join(logDir, name))]);
+    const corruptLog = readLog();
+    for (let start = 0; start < 2; start++) await assertRefusesToStart(cluster, damaged);
+    assert.deepEqual(readLog(), corruptLog);
+    await client.put('the others go on', 'yes');
+    assert.equal(await client.as('utf8', 'utf8').get('k25'), 'v'.repeat(100));
+  });
+});
+
+test('a node whose data directory was rolled back exits when a peer notices, and then refuses to start without peers', async () => {
+  await withCluster({}, async (cluster) => {
+    const leader = await cluster.leader();
+    const client = await cluster.client();
+    const [rolledBack, other] = cluster.ids.filter((id) => id !== leader) as [number, number];
+    const dir = cluster.dataDir(rolledBack);
+    await cluster.waitForMembership();
+    await waitForCatchUp(client);
+    await cluster.kill(rolledBack);
+    cpSync(dir, `${dir}.copy`, { recursive: true });
+    await cluster.start(rolledBack);
+    await client.put('lost by the copy', 'yes');
+    await waitForCatchUp(client);
+    await cluster.kill(rolledBack);
+    rmSync(dir, { recursive: true });
+    renameSync(`${dir}.copy`, dir);
+    // The node may exit before it reports that it is serving.
+    await cluster.start(rolledBack).catch(() => undefined);
+    await cluster.waitForLog(rolledBack, 'ERAFT_LOG_LOST');
+    assert.equal(await cluster.waitForExit(rolledBack), EXIT.logLost);
+    assert.equal(await client.as('utf8', 'utf8').get('lost by the copy'), 'yes');
+    for (const id of [leader, other]) await cluster.kill(id);
+    await assertRefusesToStart(cluster, rolledBack);
   });
 });
 
