@@ -2,6 +2,8 @@
 # See docs/how-to/deploy/docker.md.
 name: eraft
 
+x-peers: &peers --peers=1=eraft-1:2470,2=eraft-2:2470,3=eraft-3:2470
+
 x-node: &node
   image: eraft:local
   pull_policy: never
@@ -14,7 +16,6 @@ x-node: &node
   logging: { driver: local }
   environment:
     ERAFT_PEER_LISTEN: 0.0.0.0:2470
-    ERAFT_PEERS: 1=eraft-1:2470,2=eraft-2:2470,3=eraft-3:2470
     ERAFT_AUTH: "true"
     ERAFT_ROOT_TOKEN_FILE: /run/secrets/root.token
     ERAFT_TLS_CA: /run/secrets/ca.crt
@@ -24,7 +25,7 @@ x-node: &node
 services:
   eraft-1:
     <<: *node
-    command: [serve, --id=1, "--advertise=eraft-1:2460"]
+    command: [serve, --id=1, *peers, "--advertise=eraft-1:2460"]
     ports: ["127.0.0.1:2460:2460"]
     volumes: ["data-1:/var/lib/eraft", /tmp]
     secrets:
@@ -34,7 +35,7 @@ services:
       - { source: node-1.key, target: node.key }
   eraft-2:
     <<: *node
-    command: [serve, --id=2, "--advertise=eraft-2:2460"]
+    command: [serve, --id=2, *peers, "--advertise=eraft-2:2460"]
     ports: ["127.0.0.1:2461:2460"]
     volumes: ["data-2:/var/lib/eraft", /tmp]
     secrets:
@@ -44,7 +45,7 @@ services:
       - { source: node-2.key, target: node.key }
   eraft-3:
     <<: *node
-    command: [serve, --id=3, "--advertise=eraft-3:2460"]
+    command: [serve, --id=3, *peers, "--advertise=eraft-3:2460"]
     ports: ["127.0.0.1:2462:2460"]
     volumes: ["data-3:/var/lib/eraft", /tmp]
     secrets:

@@ -1,5 +1,12 @@
 # A service with three embedded replicas, for Kubernetes 1.31 or newer. Requires a Secret named "shop-eraft". See
 # docs/how-to/deploy/kubernetes-embedded.md.
+
+# join.sh stores the configuration files of pods that joined later here, so that applying this manifest again keeps them.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: shop-joined
+---
 apiVersion: v1
 kind: Service
 metadata:
@@ -90,8 +97,10 @@ spec:
             limits: { memory: 2Gi }
           volumeMounts:
             - { name: data, mountPath: /var/lib/eraft }
+            - { name: nodes, mountPath: /etc/eraft/nodes, readOnly: true }
             - { name: secrets, mountPath: /etc/eraft/secrets, readOnly: true }
       volumes:
+        - { name: nodes, configMap: { name: shop-joined } }
         - { name: secrets, secret: { secretName: shop-eraft, defaultMode: 0440 } }
   volumeClaimTemplates:
     - metadata:

@@ -13,24 +13,30 @@ kind: ConfigMap
 metadata:
   name: eraft
 data:
-  eraft-1.toml: |
-    id = 1
-    mustExist = true
-    peers = "1=eraft-1.eraft:2470,2=eraft-2.eraft:2470,3=eraft-3.eraft:2470"
-    tlsCert = "/etc/eraft/secrets/node-1.crt"
-    tlsKey = "/etc/eraft/secrets/node-1.key"
-  eraft-2.toml: |
-    id = 2
-    mustExist = true
-    peers = "1=eraft-1.eraft:2470,2=eraft-2.eraft:2470,3=eraft-3.eraft:2470"
-    tlsCert = "/etc/eraft/secrets/node-2.crt"
-    tlsKey = "/etc/eraft/secrets/node-2.key"
-  eraft-3.toml: |
-    id = 3
-    mustExist = true
-    peers = "1=eraft-1.eraft:2470,2=eraft-2.eraft:2470,3=eraft-3.eraft:2470"
-    tlsCert = "/etc/eraft/secrets/node-3.crt"
-    tlsKey = "/etc/eraft/secrets/node-3.key"
+  eraft-1.json: |
+    {
+      "id": 1,
+      "mustExist": true,
+      "peers": "1=eraft-1.eraft:2470,2=eraft-2.eraft:2470,3=eraft-3.eraft:2470",
+      "tlsCert": "/etc/eraft/secrets/node-1.crt",
+      "tlsKey": "/etc/eraft/secrets/node-1.key"
+    }
+  eraft-2.json: |
+    {
+      "id": 2,
+      "mustExist": true,
+      "peers": "1=eraft-1.eraft:2470,2=eraft-2.eraft:2470,3=eraft-3.eraft:2470",
+      "tlsCert": "/etc/eraft/secrets/node-2.crt",
+      "tlsKey": "/etc/eraft/secrets/node-2.key"
+    }
+  eraft-3.json: |
+    {
+      "id": 3,
+      "mustExist": true,
+      "peers": "1=eraft-1.eraft:2470,2=eraft-2.eraft:2470,3=eraft-3.eraft:2470",
+      "tlsCert": "/etc/eraft/secrets/node-3.crt",
+      "tlsKey": "/etc/eraft/secrets/node-3.key"
+    }
 ---
 apiVersion: v1
 kind: Service
@@ -92,7 +98,7 @@ spec:
           image: registry.example.com/eraft:0.1.0
           args:
             - serve
-            - --config=/etc/eraft/nodes/$(POD).toml
+            - --config=/etc/eraft/nodes/$(POD).json
             - --advertise=$(POD).eraft.$(NAMESPACE).svc:2460
             # The fully qualified name resolves through the pod's /etc/hosts. DNS may still return the pod's previous
             # address.

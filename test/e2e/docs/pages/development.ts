@@ -4,6 +4,7 @@
 // Read each test next to its page. A `…_PRELUDE` defines `store` and `kv` for snippets that assume them.
 import assert from 'node:assert/strict';
 import { CONNECT_PRELUDE, type DocTests, OPEN_STORE_PRELUDE, READY_CHECK, stopAll } from './doc-test.js';
+import { assertRefusesToStart, corruptLogOn, waitForMembers } from './lost-log.js';
 
 export const DEVELOPMENT_DOC_TESTS: DocTests = {
   async 'README.md'(sandbox, takeSnippet) {
@@ -84,20 +85,24 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
     await visit(5);
     await machine1.retryUntil(takeSnippet('eraft status'), /leader/);
 
-    // Replace node 3, as "What can go wrong" describes.
     await third.stop('KILL');
-    const replacement = sandbox.programCommand(
-      `import { Store } from 'eraft';`,
-      `const store = await Store.open({ dir: './data-4', peerListen: '127.0.0.1:2574', join: '127.0.0.1:2572' });`,
-      'await store.cluster.replace(3, store.id, { timeoutMs: 60_000 });',
-      takeSnippet('store.metrics'),
-      'await store.close();',
-    );
-    await machine1.run(replacement, /id: 4/);
-    await machine1.run('eraft inspect eraft.backup');
-    await stopAll([restarted, second]);
+    await corruptLogOn(machine1, 'data-3');
+    // The program does not catch the error of `Store.open`, so Node exits with 1.
+    await assertRefusesToStart(machine1, 'node app.mjs 3', 1);
+    sandbox.writeFile('replace.mjs', takeSnippet('cluster.replace('));
+    const replace = takeSnippet('node replace.mjs');
+    for (let run = 0; run < 2; run++) await machine1.run(replace, /node 4 has replaced node 3/);
+    sandbox.writeFile('app.mjs', app.replace(" 3: '", " 4: '") + takeSnippet('store.metrics'));
+    const fourth = await machine1.start(takeSnippet('app.mjs 4'), /is ready.*id: 4/s);
+    await waitForMembers(machine1, 'eraft node list --json --endpoints 127.0.0.1:2561', [1, 2, 4]);
+    await machine1.retryUntil('eraft inspect eraft.backup');
+    // Without the second process, a write needs the replacement.
+    await second.stop();
+    await machine1.run('curl 127.0.0.1:8084', /^visits: 6/);
+    await stopAll([restarted, fourth]);
 
     await machine1.run(takeSnippet('cert init'));
+    await machine1.run(takeSnippet('cert node'));
     sandbox.writeFile('app.mjs', app.replace(/ +dir: .*\n +peers: .*\n/, takeSnippet('tls:')));
     await Promise.all(machines.map((machine, i) => machine.start(`node app.mjs ${i + 1}`, /is ready/)));
     for (const [i, machine] of machines.entries())
@@ -293,9 +298,12 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
     const [one, two, three] = await Promise.all([start(1), start(2), start(3)]);
     await machine1.run(add, /"count":10}/);
     await machine1.run(takeSnippet('/snapshot'), /done/);
-    const four = await machine1.start(takeSnippet('main.mjs 4'), /is ready/);
     await three.stop('KILL');
-    await machine1.run(takeSnippet('/replace'), /"id":4,[^}]*"voter"/);
+    await corruptLogOn(machine1, 'node-3/raft');
+    // The program does not catch the error of `open`, so Node exits with 1.
+    await assertRefusesToStart(machine1, command.replace('1', '3'), 1);
+    const four = await machine1.start(takeSnippet('main.mjs 4'), /is ready/);
+    await waitForMembers(machine1, takeSnippet('/replace'), [1, 2, 4]);
     await machine1.run(takeSnippet('8094/stock'), /^10$/m);
     await stopAll([one, two, four]);
     await machine1.run(sandbox.programCommand(takeSnippet('recover(')));

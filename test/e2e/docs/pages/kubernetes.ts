@@ -1,9 +1,9 @@
 // Tests deploy/kubernetes with the commands of docs/how-to/deploy/kubernetes.md. A sandbox machine emulates each pod,
 // with its environment, mounts, arguments and probes.
 import assert from 'node:assert/strict';
-import { parseAllDocuments } from 'yaml';
-import { ROOT, readText } from '../../../support/sources.js';
-import type { Machine, Sandbox } from '../sandbox.js';
+import { EXIT } from '../../../../ts/cli/exit.js';
+import { readText } from '../../../support/sources.js';
+import type { BackgroundProcess, Machine, Sandbox } from '../sandbox.js';
 import {
   addDeployMachine,
   type DeployedNode,
@@ -14,15 +14,14 @@ import {
 } from './deployed-cluster.js';
 import type { TakeSnippet } from './doc-test.js';
 import { IMAGE } from './docker.js';
+import { findByName, KubernetesApi, readManifest } from './kubernetes-api.js';
+import { assertRefusesToStart, corruptLogOn } from './lost-log.js';
 
+const MANIFEST = 'deploy/kubernetes/eraft.yaml';
 // Of the two ConfigMaps, this takes the last one. The other is empty.
-const { ConfigMap, Service, StatefulSet } = Object.fromEntries(
-  parseAllDocuments(readText('deploy/kubernetes/eraft.yaml')).map((object) => [object.get('kind'), object.toJS()]),
-);
+const { ConfigMap, Service, StatefulSet } = readManifest(MANIFEST);
 const [CONTAINER] = StatefulSet.spec.template.spec.containers;
 
-// biome-ignore lint/suspicious/noExplicitAny: parsed YAML
-const findByName = (list: any[], name: string): any => list.find((item) => item.name === name);
 const mountPathOf = (volume: string): string => findByName(CONTAINER.volumeMounts, volume).mountPath;
 
 /**
@@ -60,32 +59,43 @@ async function setUpPod(machine: Machine, pod: string, address: string): Promise
   return { machine, name: `${pod}.${Service.metadata.name}.default.svc`, command, probes };
 }
 
-/**
- * Runs `joinCommand` for the third pod, which has stopped, and empties that pod's volume. kubectl.sh keeps the Secret,
- * the ConfigMap and the pod's log as files in api/. This function restarts the pod, as the kubelet would.
- */
-async function rejoin(operator: Machine, pod: DeployedNode, joinCommand: string): Promise<void> {
+/** Empties the volume of the third pod, which has stopped, and makes it node 4 with `joinCommand`. */
+async function replaceEmptyVolume(
+  operator: Machine,
+  api: KubernetesApi,
+  pod: DeployedNode,
+  joinCommand: string,
+): Promise<void> {
   // Without evidence that the volume is empty, the script changes nothing.
-  await operator.run(`! ${joinCommand} && test ! -e api/secret`, /delete-volume/);
-  await pod.machine.run(
-    `rm -r ${mountPathOf('data')} && ! ${pod.command} 2> api/log && cat api/log`,
-    /ERAFT_DATA_MISSING/,
-  );
-  await operator.run(`! ${joinCommand} delete-volume 2 && test ! -e api/secret`, /not node 2/);
+  await api.assertRefuses(joinCommand, /delete-volume/);
+  const log = await pod.machine.run(`rm -r ${mountPathOf('data')} && ! ${pod.command}`, /ERAFT_DATA_MISSING/);
+  await api.setLog('eraft-3', log);
+  await api.assertRefuses(`${joinCommand} delete-volume 2`, /not node 2/);
   // The first run is interrupted after it has restarted the pod, whose log is then gone.
   await (await operator.start(joinCommand, /pod eraft-3 deleted/)).stop('KILL');
-  await operator.run('rm api/log');
-  const script = await operator.start(`${joinCommand} && echo succeeded`, /pod eraft-3 deleted/);
-  await installMounts(pod.machine, {}, 'api/secret/*');
-  await pod.machine.run(`cp api/configmap/* ${mountPathOf('nodes')}`);
-  await startNode(pod);
-  await script.waitForOutput(/succeeded/);
+  await api.setLog('eraft-3', '');
+  await api.join(joinCommand, 'eraft-3', pod.machine, () => startNode(pod));
   await waitUntilHealthy(pod);
   // A second run finds nothing to do, and deletes no volume.
   assert.doesNotMatch(await operator.run(`${joinCommand} delete-volume 3`), /deleted/);
-  await operator.run('cat api/configmap/eraft-3.toml', /mustExist = true.*node-4/s);
-  // The volume of a running node is deleted only if the operator names that node.
-  await (await operator.start(`${joinCommand} delete-volume 4`, /data-eraft-3 deleted/)).stop('KILL');
+  await pod.machine.run(`cat ${mountPathOf('nodes')}/eraft-3.json`, /"mustExist":true.*node-4/);
+  await api.waitForMembers([1, 2, 4]);
+}
+
+/** Corrupts the log of the second pod, which has stopped, and makes it node 5 with `joinCommand`. */
+async function replaceCorruptLog(
+  api: KubernetesApi,
+  pod: DeployedNode,
+  joinCommand: string,
+): Promise<BackgroundProcess> {
+  await corruptLogOn(pod.machine, `${mountPathOf('data')}/data`);
+  await api.setLog('eraft-2', await assertRefusesToStart(pod.machine, pod.command, EXIT.logLost));
+  // The volume is deleted only if the operator names its node.
+  await api.assertRefuses(joinCommand.replace(' delete-volume 2', ''), /lost part of its log.*delete-volume 2/);
+  const running = await api.join(joinCommand, 'eraft-2', pod.machine, () => startNode(pod));
+  await waitUntilHealthy(pod);
+  await api.waitForMembers([1, 4, 5]);
+  return running;
 }
 
 export async function testKubernetes(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
@@ -107,8 +117,8 @@ export async function testKubernetes(sandbox: Sandbox, takeSnippet: TakeSnippet)
     deployed.push(await setUpPod(machine, pod, `10.0.0.${21 + i}`));
   }
   const processes = await testDeployedCluster(operator, deployed);
-  const [first, , third] = deployed;
-  assert.ok(first && third);
+  const [first, second, third] = deployed;
+  assert.ok(first && second && third);
   const takePodCommand = (fragment: string): string => takeSnippet(fragment).replace('kubectl exec eraft-1 --', '');
   await first.machine.retryUntil(takePodCommand('-- eraft status'), /leader/);
   await first.machine.retryUntil(takePodCommand('safe-to-stop'));
@@ -116,13 +126,17 @@ export async function testKubernetes(sandbox: Sandbox, takeSnippet: TakeSnippet)
   for (const { machine } of deployed) await machine.run('unset ERAFT_MUST_EXIST');
 
   await processes[2]?.stop('KILL');
-  await operator.run(`mkdir api && ln -s '${ROOT}/test/e2e/docs/pages/kubectl.sh' api/kubectl && PATH=$PWD/api:$PATH`);
-  const status = `kubectl exec eraft-1 -- eraft status --json --token-file ${mountPathOf('secrets')}/root.token`;
-  await operator.retryUntil(status, /zone-of-eraft-1/);
-  await rejoin(operator, third, takeSnippet('join.sh'));
-  await operator.retryUntil(`${status} | jq -c '[.nodes[].id]'`, /\[1,2,4]/);
+  const api = new KubernetesApi(operator, MANIFEST);
+  await api.install();
+  await operator.retryUntil(api.eraft('status --json'), /zone-of-eraft-1/);
+  const joinThird = takeSnippet('join.sh eraft-3');
+  await replaceEmptyVolume(operator, api, third, joinThird);
+  await processes[1]?.stop('KILL');
+  processes[1] = await replaceCorruptLog(api, second, takeSnippet('delete-volume 2'));
+  // The volume of a running node is deleted too, if the operator names that node.
+  await (await operator.start(`${joinThird} delete-volume 4`, /data-eraft-3 deleted/)).stop('KILL');
 
-  // The replacement is a voter, so it forms a quorum with node 2 when node 1 stops. When node 2 stops too, it still
+  // The replacements are voters, so they form a quorum when node 1 stops. When one of them stops too, the other still
   // passes its liveness probe (`probes[0]`), but fails its readiness probe (`probes[1]`).
   await processes[0]?.stop();
   await third.machine.retryUntil(`eraft get greeting --token-file ${mountPathOf('secrets')}/root.token`, /^hello/);

@@ -7,6 +7,7 @@ import type { BenchResult } from '../../../../ts/cli/bench/report.js';
 import { EXIT } from '../../../../ts/cli/exit.js';
 import type { Sandbox } from '../sandbox.js';
 import { type DocTests, READY_CHECK, stopAll, type TakeSnippet, votersPattern } from './doc-test.js';
+import { assertRefusesToStart, corruptLogOn, waitForMembers } from './lost-log.js';
 import { CONFIG_FILE, OperatedCluster } from './operated-cluster.js';
 
 async function testBackup(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
@@ -128,6 +129,7 @@ async function testReplaceNode(sandbox: Sandbox, takeSnippet: TakeSnippet): Prom
   const cluster = await OperatedCluster.deploy(sandbox);
   const { workstation } = cluster;
   await workstation.run(['cd ~/eraft-admin', 'export', 'export'].map(takeSnippet).join(' && '));
+  await workstation.run('eraft shard split m');
   await cluster.stop('KILL', 3);
   await workstation.retryUntil(takeSnippet('node list'), /^3 +voter +NO/m);
   const machine = await cluster.addMachine(4);
@@ -157,15 +159,52 @@ async function testReplaceNode(sandbox: Sandbox, takeSnippet: TakeSnippet): Prom
   await cluster.stop('TERM', 4);
   await cluster.start(4);
 
-  // Reuse the machine of node 4 for node 5.
+  // Node 4 loses part of its log. Reuse its machine for node 5.
   const forNode5 = (commands: string) => commands.replaceAll(/(node[ -]|id = )4/g, (_, prefix) => `${prefix}5`);
   await cluster.stop('TERM', 4);
-  await machine.run(['install -d', 'find'].map(takeSnippet).join(' && '));
+  await corruptLogOn(machine, '/var/lib/eraft');
+  await assertRefusesToStart(machine, `eraft serve --config ${CONFIG_FILE}`, EXIT.logLost);
+  await machine.run(['install -d', 'mktemp', 'find'].map(takeSnippet).join(' && '));
   await workstation.run(forNode5(copyCommands));
   await machine.run(forNode5(installCommands));
   await cluster.start(4);
-  await workstation.run('eraft node replace 4 5', votersPattern(3));
+  await workstation.run('eraft node replace 4 5');
+  await waitForMembers(workstation, 'eraft node list --json', [1, 2, 5]);
+  await workstation.run('eraft check', /3 replicas/);
   await cluster.assertDataIntact();
+  // The old directory has been kept, and a recovery could still read it.
+  await machine.run('eraft recover --dir /var/lib/eraft-old.* --force --dry-run', /last index/);
+  await testReplacementWithoutShardQuorum(cluster);
+}
+
+/** Node 5, on machine 4, loses part of its log. The second shard has no quorum without it. */
+async function testReplacementWithoutShardQuorum(cluster: OperatedCluster): Promise<void> {
+  const { workstation } = cluster;
+  await workstation.run(`eraft shard move $(eraft shard list --json | jq '.shards[1].id') 1 5 --force`);
+  await cluster.stop('TERM', 4);
+  await corruptLogOn(cluster.machine(4), '/var/lib/eraft');
+  await cluster.join(6);
+  await workstation.run('! eraft node replace 5 6 --timeout-ms 5000', /ERAFT_TIMEOUT/);
+  // The first shard and the meta group regain their third replica, and the old node remains a member.
+  await workstation.retryUntil(`eraft shard list --json | jq -c '[.shards[].nodes]'`, /^\[\[1,2,6],\[1,5]]/m);
+  await cluster.waitForVoters(3);
+  await workstation.run('eraft node list', /^5 .*decommissioning/m);
+}
+
+async function testDevelopmentClusterWithLostLog(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
+  const machine = await sandbox.addMachine(50);
+  const firstRun = await machine.start('eraft cluster');
+  await machine.run('eraft put greeting hello && eraft check');
+  await firstRun.stop();
+  await corruptLogOn(machine, 'eraft-data/node-1');
+  const secondRun = await machine.start('eraft cluster');
+  await secondRun.waitForOutput(/ERAFT_LOG_LOST.*2 nodes are running/s);
+  await machine.run(takeSnippet('eraft backup'), /verified$/m);
+  await secondRun.stop();
+  await machine.run(['peers=', 'eraft restore'].map(takeSnippet).join(' && '));
+  await machine.start(takeSnippet('eraft cluster --dir'));
+  await waitForMembers(machine, 'eraft node list --json', [1, 2, 3]);
+  await machine.run('eraft get greeting', /^hello/);
 }
 
 export const OPERATIONS_DOC_TESTS: DocTests = {
@@ -287,6 +326,8 @@ export const OPERATIONS_DOC_TESTS: DocTests = {
     await cluster.workstation.run(takeSnippet('eraft snapshot'), /node 3: compacting the log/);
     await cluster.stop('KILL', 3);
     await cluster.workstation.retryUntil(`! ${takeSnippet('eraft doctor')}`, /Node 3 is unreachable/);
+    await cluster.stop('KILL', 1, 2);
+    await testDevelopmentClusterWithLostLog(sandbox, takeSnippet);
   },
 
   async 'docs/reference/configuration.md'(sandbox, takeSnippet) {
