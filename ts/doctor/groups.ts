@@ -5,7 +5,7 @@ import type { NodeRole, NodeStatus } from '../proto/status.js';
 import { type Check, type CheckInput, type Finding, idsOf } from './finding.js';
 import { assessGroups, type GroupHealth, isParticipating } from './group-health.js';
 import { checkRedundancy } from './redundancy.js';
-import { noIntactReplicaFinding, nonVotingFinding } from './replica-faults.js';
+import { blockedMoveFinding, noIntactReplicaFinding, nonVotingFinding } from './replica-faults.js';
 
 /** The lag above which a replica is reported. Under load, a healthy replica lags by a few dozen entries. */
 export const LAG_ENTRIES_MAX = 1_000;
@@ -123,7 +123,7 @@ function* checkShards(shards: readonly GroupHealth[], nodes: readonly NodeStatus
   if (electing.length > 0) yield noLeaderFinding(formatIdList('shard', idsOf(electing)));
   const moving = shards.filter(({ learners }) => learners.length > 0);
   if (moving.length > 0) {
-    yield {
+    yield blockedMoveFinding(shards, nodes) ?? {
       code: 'shards-moving',
       severity: 'note',
       summary: `${formatIdList('shard', idsOf(moving))} ${moving.length === 1 ? 'is' : 'are'} moving`,

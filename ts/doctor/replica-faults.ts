@@ -65,6 +65,27 @@ function lostDuringMoveFinding({ id, nodes: voters, learners }: GroupHealth, nod
   } satisfies Finding;
 }
 
+/**
+ * Returns the finding for moves to a node that keeps a retained replica. Its keys may belong to a shard that has no
+ * running replica to confirm a copy, and the node creates no replica for keys that it still has.
+ */
+export function blockedMoveFinding(shards: readonly GroupHealth[], nodes: readonly NodeStatus[]): Finding | undefined {
+  const stopped = shards.filter(({ nodes: voters, missing }) => missing.length === voters.length);
+  const isTarget = (id: number) => shards.some(({ learners }) => learners.includes(id));
+  const blocked = nodes.filter(
+    ({ id, replicaFaults = [] }) => isTarget(id) && replicaFaults.some(({ cause }) => cause === 'retained'),
+  );
+  if (stopped.length === 0 || blocked.length === 0) return undefined;
+  const stoppedShards = formatIdList('shard', idsOf(stopped));
+  return {
+    code: 'shards-moving',
+    severity: 'warning',
+    summary: `moves to ${formatIdList('node', idsOf(blocked))} wait for ${stoppedShards}`,
+    explanation: `an outdated copy of the keys must be deleted first. It is kept while no replica of ${stoppedShards} is running, because it may be the last one.`,
+    remedy: `Start a node of ${stoppedShards}, or give the moving shards other nodes with \`eraft shard move\`. If no such node can start, ${RECOVERY_ADVICE}`,
+  };
+}
+
 /** Returns the finding for a group of which no running member has intact data. */
 export function noIntactReplicaFinding(group: GroupHealth, nodes: readonly NodeStatus[]): Finding | undefined {
   const members = [...group.nodes, ...group.learners];

@@ -9,7 +9,7 @@ import { goldenFile } from '../../support/golden.js';
 import { assertMentions, goldenErrors, maskNumbers } from '../../support/messages.js';
 import { get, LONG_WAIT_MS, open, replicaOf } from '../../support/scenarios/store-damage.js';
 import { errorCodeOrKind, readFrame } from '../../support/simulated/frames.js';
-import type { ShardedHarness } from '../../support/simulated/sharded-harness.js';
+import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 import { FrameClient } from '../../support/simulated/simulation.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
@@ -164,3 +164,21 @@ for (const [outage, nodes] of Object.entries(OUTAGES))
       assert.equal(remedies.length, 3);
       for (const { remedy } of remedies) assert.match(remedy, /Keep (its|their) data director/);
     });
+
+test('the doctor explains why a successor receives no shard while another shard has no running replica', async () => {
+  // Nothing has been flushed, so the successor replays the first split, which gives it an outdated copy of all keys.
+  await using harness = await ShardedHarness.open({ seed: 5005, nodes: 4, splits: '5' });
+  const { cluster } = harness;
+  await harness.runUntilDone(cluster.move(SHARD, [1, 2, 3], FORCE));
+  await harness.runUntilDone(cluster.move(SHARD + 1, [3], FORCE));
+  await corruptLog(harness, 3);
+  const successor = await harness.addNode();
+  await harness.runFor(1_000);
+  cluster.move(SHARD, [1, 2, successor], { ...FORCE, timeoutMs: 1_000 }).catch(() => undefined);
+  await harness.runFor(LONG_WAIT_MS);
+  const { findings } = diagnose(await harness.runUntilDone(harness.client.status()));
+  const finding = findings.find(({ code }) => code === 'shards-moving');
+  assert.equal(finding?.severity, 'warning');
+  assertMentions(finding.summary, `node ${successor}`, `shard ${SHARD + 1}`);
+  await harness.runUntilDone(cluster.move(SHARD, [1, 2, 4], FORCE));
+});
