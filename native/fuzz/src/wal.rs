@@ -2,7 +2,7 @@
 //!
 //! test/unit/fuzz/complete.test.ts requires this file to name every decoder that it covers. These
 //! are reached indirectly: `FrameHeader::decode`, `SalvagedLog::decode` (salvage_state.rs),
-//! `Item::decode` and `decode_base` (items.rs), and salvage.rs. `parse_submission` is
+//! `Item::decode` and `decode_base` (items.rs), and salvage_scan.rs. `parse_submission` is
 //! `submit::parse`.
 
 use std::path::Path;

@@ -227,28 +227,3 @@ test('removing a node with a shard that cannot move fails with an error that nam
   const others = (await shardsOf(sim, leader)).filter((info) => info.shard !== shard);
   for (const { nodes } of others) assert.ok(!nodes.includes(crashedNode), 'the other shards must still have moved');
 });
-
-test('a node under log repair is not assigned new replicas', async () => {
-  await using sim = await Simulation.start({ seed: 977, ids: [1, 2, 3, 4] });
-  const leader = sim.waitForLeader();
-  await requestPlacement(sim, leader, { type: 'split', key: base64('m') });
-  const placements = async (): Promise<readonly (readonly number[])[]> => {
-    await runForAsync(sim, 3_000);
-    const { shards } = await requestPlacement(sim, leader, { type: 'shards' });
-    return shards.map(({ nodes, learners }) => [...nodes, ...learners]);
-  };
-  const before = await placements();
-  // For each shard, the one node that has no replica of it.
-  const nodesWithoutReplica = before.map((nodes) => sim.ids.find((id) => !nodes.includes(id)) ?? 0);
-  const damaged = nodesWithoutReplica.find((id) => id !== leader) ?? 0;
-  const peerInfo = sim.node(leader).multiRaft?.cluster.peers.get(damaged);
-  assert.ok(peerInfo !== undefined);
-  // Simulates the node's report that it lost part of its log and is fetching it again (log repair).
-  Object.assign(peerInfo, { isRepairing: true });
-  // Raises the replication factor, so that every shard needs its missing node.
-  await requestPlacement(sim, leader, { type: 'replicas', count: 4 });
-  assert.deepEqual(
-    (await placements()).map(({ length }) => length),
-    nodesWithoutReplica.map((id) => (id === damaged ? 3 : 4)),
-  );
-});

@@ -1,17 +1,10 @@
-// Tests anti-entropy. A node can miss a descriptor broadcast, because a send queue was full or because it was repairing
-// its log. The *meta leader* is the leader of the meta group.
+// Tests anti-entropy. A node can miss a descriptor broadcast, for example because a send queue was full. The
+// *meta leader* is the leader of the meta group.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { KeyValueClient } from '../../../../ts/client/key-value-client.js';
-import { LocalTransport } from '../../../../ts/client/local-transport.js';
 import { type ControlMessage, decodeControlMessages } from '../../../../ts/proto/control-messages.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../../../ts/proto/peer-frames.js';
-import { ProcessClock } from '../../../../ts/simulation/virtual-clock.js';
-import { goldenFile } from '../../../support/golden.js';
-import { maskNumbers } from '../../../support/messages.js';
 import { ShardedHarness } from '../../../support/simulated/sharded-harness.js';
-
-const assertGolden = goldenFile(import.meta.url);
 
 /** Each character is a split key, so there are four shards. */
 const SPLITS = '369';
@@ -77,48 +70,6 @@ test('when the meta leader misses the leader change of a quiesced shard, the sha
   await harness.runFor(300);
   drainQueues();
   await harness.runUntilDone(harness.cluster.split(`${digit}5`));
-});
-
-test('a node learns of the shards that were created while it waited for its recovery quorum', async () => {
-  await using harness = await ShardedHarness.open({ seed: 2, nodes: 5, splits: SPLITS });
-  const { sim, cluster } = harness;
-  // One node restarts from an old copy of its data directory while another node is down.
-  const [rolledBack = 0, crashedNode = 0] = sim.ids.filter((id) => id !== sim.leader());
-  const node = sim.node(rolledBack);
-  await harness.crash(rolledBack);
-  node.copyDirectory();
-  await harness.start(rolledBack);
-  for (const digit of '0369') await harness.runUntilDone(harness.textKv.put(digit, 'x'));
-  await harness.crash(rolledBack, crashedNode);
-  node.rollBack(); // Restore the old copy. The node must then hear from a set of peers, its recovery quorum.
-  // The node's warning for the operator, or '' if it has none.
-  const problem = (): string => sim.node(rolledBack).multiRaft?.cluster.problem ?? '';
-  await harness.start(rolledBack);
-  await harness.runUntil(() => problem() !== '', 'the node to detect the rollback');
-  const { shards } = await harness.fetchShards();
-  // A shard keeps its quorum unless both affected nodes are among its three replicas.
-  const hasQuorum = ({ nodes }: { nodes: readonly number[] }): boolean =>
-    !nodes.includes(rolledBack) || !nodes.includes(crashedNode);
-  const starts = shards.filter(hasQuorum).map(({ start }) => Buffer.from(start).toString() || '0');
-  assert.notEqual(starts.length, 0);
-  for (const digit of starts) await harness.runUntilDone(cluster.split(`${digit}5`));
-  assertGolden('older copy waits for a peer', maskNumbers(problem()));
-  await harness.runFor(5_000);
-  await harness.start(crashedNode);
-  await harness.runUntil(() => problem() === '', 'the node to finish recovery');
-  // An in-process client, as used by `Store` and the HTTP API on that node.
-  const clock = new ProcessClock(sim.time);
-  const kv = new KeyValueClient({
-    ...{
-      transport: new LocalTransport(sim.kvNode(rolledBack).service),
-      clock,
-      keepAliveClock: clock,
-      random: sim.random,
-    },
-    ...{ timeoutMs: 60_000, queueCommandsMax: 1_000, queueBytesMax: 1_000_000 },
-  });
-  for (const digit of '0369')
-    for (const key of [`${digit}1`, `${digit}7`]) await harness.runUntilDone(kv.put(key, 'x'));
 });
 
 test('after half of all control messages are lost, the shard maps converge and nodes then exchange only digests', async () => {

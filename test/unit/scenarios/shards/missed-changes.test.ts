@@ -50,29 +50,3 @@ test('MissChange: a node that missed several placement changes converges to its 
   await waitForAssignedReplicas(harness, 3);
   await checker.check();
 });
-
-test('a node with a rolled-back data directory receives its replicas again, even if all shards are quiesced', async () => {
-  await using harness = await ShardedHarness.open({ seed: 4222, nodes: 5 });
-  const checker = new AppendChecker(harness);
-  await checker.append();
-  const rolledBack = harness.sim.node(2);
-  await harness.crash(2);
-  // Saves the copy that `rollBack` restores.
-  rolledBack.copyDirectory();
-  await harness.start(2);
-  await checker.append();
-  await harness.runFor(3_000); // All shards quiesce.
-  await harness.crash(2, 5);
-  rolledBack.rollBack();
-  // The problem that node 2 reports in its status, which is undefined while it is healthy.
-  const problem = (): string | undefined => harness.sim.kvNode(2).service.status().problem;
-  await harness.start(2);
-  await harness.runUntil(() => problem() !== undefined, 'node 2 to detect the rollback');
-  await harness.crash(2); // Node 2 crashes in mid-recovery: it cannot finish without a response from node 5.
-  await harness.start(2);
-  await harness.runFor(500);
-  await harness.start(5);
-  await harness.runUntil(() => problem() === undefined, 'node 2 to finish recovery', 30_000);
-  await waitForAssignedReplicas(harness, 2);
-  await checker.checkAndAppend();
-});

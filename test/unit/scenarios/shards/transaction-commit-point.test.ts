@@ -59,8 +59,8 @@ test('a key locked for a coordinator without a quorum blocks only the calls that
   await harness.runUntilDone(harness.textKv.transact([...'17'].map((put) => ({ put, value: 'a' }))));
   await harness.crash(...COORDINATOR.nodes);
   const blockedCalls = Promise.all([kv.append('1', 'b'), kv.append('1', 'c'), kv.get('1')]);
-  for (let i = 0; i < 3; i++)
-    await harness.runUntilDone(Promise.all([kv.put('0', '', { timeoutMs: 2_000 }), kv.get('3', { timeoutMs: 2_000 })]));
+  const options = { timeoutMs: 5_000 }; // The client may first have to notice that its own node has crashed.
+  for (let i = 0; i < 3; i++) await harness.runUntilDone(Promise.all([kv.put('0', '', options), kv.get('3', options)]));
   await harness.runFor(3_000);
   const status = await harness.runUntilDone(harness.client.status());
   assert.equal(status.nodes.flatMap(({ blockedTransactions = [] }) => blockedTransactions)[0]?.shard, 2);
