@@ -33,7 +33,10 @@ export interface ReplicatedStateMachineEvents {
   leader: [leader: { readonly id: number } | undefined];
   /** {@link ReplicatedStateMachine.role} or the Raft term has changed. */
   state: [role: NodeRole, term: number];
-  /** `apply`, `restore` or the disk has failed. Calls now reject with `ERAFT_FAILED`, and the node closes itself. */
+  /**
+   * `apply`, `restore` or the disk has failed. Calls now reject with `ERAFT_FAILED`, and the node closes itself. If the
+   * error's code is `ERAFT_LOG_LOST`, the node cannot be opened again, and must be replaced.
+   */
   failed: [error: EraftError];
   /**
    * An automatic snapshot failed. It is retried when more commands arrive, and all commands are retained until then.
