@@ -14,6 +14,13 @@ export declare class BackupFilter {
   finish(): Buffer | null
 }
 
+/** Keeps nodes from starting in a data directory, without changing it. */
+export declare class DirectoryLock {
+  /** Throws ERAFT_DATA_LOCKED, ERAFT_IO, or ERAFT_DATA_MISSING if `dir` is not a data directory. */
+  constructor(dir: string)
+  release(): void
+}
+
 /**
  * One JavaScript thread's handle on a storage engine. In stepped mode, the engine has no threads
  * and `step` drives all work.
@@ -328,18 +335,6 @@ export declare class Engine {
   /** Verifies a full backup and the incremental backups after it. Rejects like `restore`. */
   static verifyChain(full: string, increments: Array<string>): Promise<void>
   /**
-   * Unsafe recovery: builds the data directory of a new cluster, with the Raft configuration
-   * `conf`, from all data of a surviving node, committed or not. `token` is the `Engine.token`
-   * of that node's open engine. The new directory replaces the old one at the next start.
-   * Resolves with the path at which the old one will be kept.
-   *
-   * The fields of `options` that name a directory or identify a node and its cluster are ignored.
-   *
-   * Rejects with ERAFT_CONFIG, ERAFT_DATA_DAMAGED, ERAFT_CANNOT_APPLY, ERAFT_IO or
-   * ERAFT_DISK_FULL; nothing is changed then.
-   */
-  static recover(token: number, conf: Uint8Array, options: EngineOptions): Promise<string>
-  /**
    * Describes a snapshot, a log directory or a data directory as a JSON object, without changing
    * it.
    *
@@ -609,6 +604,16 @@ export interface EngineIdentity {
 }
 
 /**
+ * The client keys from `first` up to but excluding `end`, as of the log entry at `index`. An empty
+ * bound is unbounded.
+ */
+export interface EngineKeysAtIndex {
+  first: Uint8Array
+  end: Uint8Array
+  index: number
+}
+
+/**
  * The options of `Engine.open`. Sizes are in bytes. The defaults of required fields are in
  * ts/storage/options.ts.
  */
@@ -691,6 +696,17 @@ export interface EngineOptions {
   readSnapshotIdleMs: number
 }
 
+/** A part of the new cluster's data: the state of one replica at the log index `index`. */
+export interface EngineRecoverySource {
+  /** The `Engine.token` of an open copy of the replica's data directory. */
+  token: number
+  group: number
+  index: number
+  /** The client keys to take. Both are absent for the meta group's own rows, such as the users. */
+  first?: Uint8Array
+  end?: Uint8Array
+}
+
 /** A group that a split has created on this node. */
 export interface EngineSplitChild {
   group: number
@@ -747,6 +763,22 @@ export interface EngineStats {
   storeIdempotencyBytes: number
 }
 
+/** The state that a replica reaches by applying all entries that it can, committed or not. */
+export interface EngineSurvivingState {
+  group: number
+  index: number
+  term: number
+  revision: number
+  /** 32 hexadecimal digits. Absent until the group has the entry that carries it. */
+  clusterId?: string
+  /** Absent if the group then has only system keys. */
+  keys?: EngineKeysAtIndex
+  /** The keys that unapplied splits hand to new shards, as of the entry before each split. */
+  splitOff: Array<EngineKeysAtIndex>
+  /** The checksum of each entry in the log, applied or not. */
+  checksums: Uint32Array
+}
+
 /** The tombstone of a replica that was removed from this node. */
 export interface EngineTombstone {
   group: number
@@ -786,10 +818,24 @@ export declare function hasSpareCpus(): boolean
 export declare function listenOnSharedPort(ipAddress: string, port: number, isFirst: boolean): Array<number>
 
 /**
+ * Replaces the contents of `options.dir`, whose `DirectoryLock` the caller holds, by those of a
+ * new cluster with the Raft configuration `conf`. Resolves with the path of the old contents.
+ *
+ * The fields of `options` that identify a node and its cluster are ignored.
+ */
+export declare function recoverDataDir(sources: Array<EngineRecoverySource>, lastRevision: number, conf: Uint8Array, options: EngineOptions): Promise<string>
+
+/**
  * Sets glibc's `M_MMAP_THRESHOLD` and `M_TRIM_THRESHOLD` for the whole process, which also stops
  * glibc from raising them. See mallopt(3). Does nothing with other C libraries.
  */
 export declare function setNativeHeapThresholds(mmapBytes: number, trimBytes: number): void
+
+/**
+ * Returns the state of each replica that has one, and whose rows can all be read. `token` is the
+ * `Engine.token` of an open copy of a data directory.
+ */
+export declare function survivingStates(token: number): Promise<EngineSurvivingState[]>
 
 /**
  * For tests. Returns the location and message of the first panic, on any thread, since the

@@ -836,10 +836,13 @@ function __napiStampBindingTarget(exportsObject, target) {
 module.exports.__napiBindingTarget = __napiStampBindingTarget(nativeBinding, __napiLoadedBindingTarget)
 module.exports = nativeBinding
 module.exports.BackupFilter = nativeBinding.BackupFilter
+module.exports.DirectoryLock = nativeBinding.DirectoryLock
 module.exports.Engine = nativeBinding.Engine
 module.exports.hasSpareCpus = nativeBinding.hasSpareCpus
 module.exports.listenOnSharedPort = nativeBinding.listenOnSharedPort
+module.exports.recoverDataDir = nativeBinding.recoverDataDir
 module.exports.setNativeHeapThresholds = nativeBinding.setNativeHeapThresholds
+module.exports.survivingStates = nativeBinding.survivingStates
 module.exports.takePanic = nativeBinding.takePanic
 module.exports.trimNativeHeap = nativeBinding.trimNativeHeap
 module.exports.usableCpus = nativeBinding.usableCpus

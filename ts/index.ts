@@ -15,10 +15,15 @@ export * from './client/exports.js';
 export { type MemoryStore, type MemoryStoreOptions, openMemoryStore } from './embed/memory-store.js';
 export type { NodeOptions } from './embed/options.js';
 export type { RecoverOptions } from './embed/recovery.js';
+export type {
+  RecoveryDirectory,
+  RecoveryPeer,
+  RecoveryPlan,
+  RecoveryRange,
+  RecoverySource,
+} from './embed/recovery-plan.js';
 export type { ServeOptions, ServerHandle } from './embed/serve.js';
 export { Store, type StoreEvents, type StoreOptions } from './embed/store.js';
-export type { SurvivingShard } from './embed/surviving-shards.js';
-export type { Survivor, SurvivorPeer } from './embed/survivor.js';
 export type { Tuning } from './embed/tuning.js';
 export type { HistogramSnapshot, MetricsSnapshot, PeerMetrics } from './kv/status/metrics.js';
 export type { StopSafety } from './proto/replication.js';

@@ -1,199 +1,260 @@
-// Implements unsafe recovery. The cluster's membership is read from the log of the meta group.
+// Implements unsafe recovery, which creates a new cluster from the data directories of the surviving nodes.
 
 import { randomBytes } from 'node:crypto';
-import { constants, existsSync } from 'node:fs';
-import { cp, rm } from 'node:fs/promises';
-import { join } from 'node:path';
-import { isDeepStrictEqual } from 'node:util';
-import { EraftError } from '../base/errors.js';
+import { realpath, rm } from 'node:fs/promises';
+import { join, resolve } from 'node:path';
+import { EraftError, type ErrorCode } from '../base/errors.js';
 import { checkBuildSupportsLevel, toBuildInfo } from '../base/feature-level.js';
 import { assertKnownOptions, assertOptionTypes, wrongType } from '../base/known-options.js';
 import { BUILD } from '../base/version.js';
 import { META_GROUP } from '../proto/frame.js';
 import { encodeGroupConf, type GroupConf, ROLE, settingsOf } from '../proto/group-conf.js';
-import { openStorage, recoverDataDir, type Storage } from '../storage/index.js';
-import { lastLogWriteTime, restoreLogWriteTime } from './log-write-time.js';
-import { type SurvivingLog, survivingLogOf } from './surviving-log.js';
-import { findSurvivingShards } from './surviving-shards.js';
-import { inspectSurvivor, type Survivor } from './survivor.js';
+import { nodeOf } from '../proto/replica-ids.js';
+import { lockDataDir, recoverDataDir } from '../storage/index.js';
+import { describeRecovery, type RecoveryPlan } from './recovery-plan.js';
+import {
+  chooseSources,
+  findConflict,
+  latestMetaConf,
+  type RangeSource,
+  type SourceReplica,
+} from './recovery-sources.js';
+import { openSurvivor, type Survivor } from './survivor.js';
 
-/** The subdirectory that holds the copy in which a corrupted log is inspected. */
-const COPY_DIR = 'recovery-inspection';
-/** The parts of a data directory that hold the node's state. */
-const COPIED_NAMES = ['identity', 'incarnations', 'damage', 'users', 'log', 'store'];
+/** The subdirectory of the receiving directory that holds the copies in which the survivors are opened. */
+const COPIES_DIR = 'recovery-inspection';
+/** The errors for which a directory is skipped. Any other error has a cause that the operator can remove. */
+const UNUSABLE: readonly ErrorCode[] = [
+  'ERAFT_DATA_MISSING',
+  'ERAFT_DATA_DAMAGED',
+  'ERAFT_DATA_MISMATCH',
+  'ERAFT_LOG_LOST',
+];
 
 /** Options for {@link Store.recover}. */
 export interface RecoverOptions {
-  /** The data directory of the surviving node, which must be stopped. */
+  /** The data directory of a surviving node, which must be stopped. It receives the new cluster's data. */
   readonly dir: string;
-  /** Called with a description of the directory before the recovery. Return true to recover it, or false to cancel. */
-  readonly confirm: (survivor: Survivor) => boolean | Promise<boolean>;
   /**
-   * Proceeds even if {@link Survivor.problems} is not empty, and uses the readable part of a corrupted log. Such a log
-   * is inspected in a temporary copy of the directory, and is repaired only after `confirm` returns true. Default:
-   * false.
+   * The data directories of the other surviving nodes, which must be stopped, or copies of them. They are only read.
+   * Default: none.
    */
+  readonly from?: readonly string[] | undefined;
+  /** Called with a description of the recovery. Return true to perform it, or false to cancel. */
+  readonly confirm: (plan: RecoveryPlan) => boolean | Promise<boolean>;
+  /** Proceeds even if {@link RecoveryPlan.problems} is not empty. Default: false. */
   readonly force?: boolean | undefined;
   /**
-   * Only inspects the directory. `confirm` is called even if there are problems, and its result is ignored. Default:
+   * Only inspects the directories. `confirm` is called even if there are problems, and its result is ignored. Default:
    * false.
    */
   readonly dryRun?: boolean | undefined;
 }
 
+type Skipped = RecoveryPlan['skipped'];
+
 /** Implements `Store.recover`. Returns the path at which the old data is kept, or null if nothing was recovered. */
 export async function recover(options: RecoverOptions): Promise<string | null> {
-  assertKnownOptions('Store.recover', options, /* top level */ '', { '': ['dir', 'confirm', 'force', 'dryRun'] });
+  const names = ['dir', 'from', 'confirm', 'force', 'dryRun'];
+  assertKnownOptions('Store.recover', options, /* top level */ '', { '': names });
   assertOptionTypes(options, { force: 'boolean', dryRun: 'boolean' });
-  const { dir, confirm, force = false, dryRun = false } = options;
-  if (typeof dir !== 'string' || dir === '') throw wrongType('dir', 'the path of the data directory', dir);
+  const { from = [], confirm, force = false, dryRun = false } = options;
+  const isPath = (path: unknown): boolean => typeof path === 'string' && path !== '';
+  if (!isPath(options.dir)) throw wrongType('dir', 'the path of the data directory', options.dir);
+  if (!Array.isArray(from) || !from.every(isPath)) throw wrongType('from', 'an array of paths', from);
   if (typeof confirm !== 'function') throw wrongType('confirm', 'a function that returns whether to proceed', confirm);
-  const lastWritten = await lastLogWriteTime(dir);
-  const mayProceed = async (survivor: Survivor): Promise<boolean> => {
-    if (survivor.problems.length > 0 && !force && !dryRun) throw cannotRecoverError(dir, survivor.problems);
-    return (await confirm(survivor)) && !dryRun;
-  };
-  let storage = await openSurvivor(dir, /* repair */ false).catch((error: EraftError) => {
-    if (force && isCorrupted(error)) return undefined;
-    throw error;
+  const dir = resolve(options.dir);
+  return withSurvivors(dir, await otherDirs(dir, from), async (survivors, skipped) => {
+    assertOneHistory(dir, survivors);
+    const replicas = survivors.flatMap(({ replicas }) => replicas);
+    const { meta, ranges, missing } = chooseSources(replicas);
+    const conf = latestMetaConf(replicas);
+    if (meta === undefined || conf === undefined || ranges.length === 0) throw noSourceError(dir, survivors);
+    const level = replicas.map(({ log }) => log.conf.level).reduce((a, b) => (b.number > a.number ? b : a), conf.level);
+    const levelError = checkBuildSupportsLevel(level, toBuildInfo(BUILD));
+    if (levelError !== undefined) throw new EraftError('ERAFT_VERSION', levelError);
+    const plan = await describeRecovery(survivors, skipped, { meta, ranges, missing }, conf);
+    if (plan.problems.length > 0 && !force && !dryRun) throw problemsError(dir, plan.problems, [meta, ...ranges]);
+    if (!(await confirm(plan)) || dryRun) return null;
+    return createNewCluster(survivors, meta, ranges, { ...conf, level });
   });
-  let confirmedCopy: Survivor | undefined;
-  if (storage === undefined) {
-    // The data is corrupted. A repair changes the directory, so the operator first confirms its result on a copy.
-    confirmedCopy = await inspectRepairedCopy(dir, lastWritten);
-    if (!(await mayProceed(confirmedCopy))) return null;
-    storage = await openSurvivor(dir, /* repair */ true);
-  }
-  let oldDataDir: string | null = null;
-  try {
-    const { survivor, log } = await inspect(storage, dir, lastWritten);
-    // The directory was not locked while its repaired copy was confirmed, so its node may have run.
-    if (confirmedCopy !== undefined && !isDeepStrictEqual(logPositionsOf(survivor), logPositionsOf(confirmedCopy)))
-      throw new EraftError('ERAFT_DATA_LOCKED', `${dir} changed after it was inspected. Stop its node, and try again`);
-    if (confirmedCopy !== undefined || (await mayProceed(survivor)))
-      oldDataDir = await createNewCluster(storage, dir, log);
-  } finally {
-    await storage.close();
-    // Opening the log changed its modification time. Undo that, so that the next inspection reports the original time.
-    if (oldDataDir === null) await restoreLogWriteTime(dir, lastWritten);
-  }
-  if (oldDataDir !== null) await completeDirectorySwap(dir);
-  return oldDataDir;
 }
 
-/** Describes an open directory, and finds the data from which the new cluster would be created. */
-async function inspect(storage: Storage, dir: string, lastWritten: Date | null) {
-  const { missing, reason } = storage.damage.record();
-  if (missing.length > 0)
+/** Returns the absolute paths of `from`, without those that lead to `dir` or to an earlier one. */
+async function otherDirs(dir: string, from: readonly string[]): Promise<string[]> {
+  const paths = [dir, ...from].map((path) => resolve(path));
+  const realPaths = await Promise.all(paths.map((path) => realpath(path).catch(() => path)));
+  return paths.filter((_, i) => i > 0 && realPaths.indexOf(realPaths[i] ?? '') === i);
+}
+
+/** Locks and opens the directories for the duration of `use`. The first survivor is that of `dir`. */
+async function withSurvivors<T>(
+  dir: string,
+  others: readonly string[],
+  use: (survivors: readonly [Survivor, ...Survivor[]], skipped: Skipped) => Promise<T>,
+): Promise<T> {
+  const locks = [await requireUsable(dir, lockDataDir)];
+  const removeCopies = () => rm(join(dir, COPIES_DIR), { recursive: true, force: true });
+  const opened: Survivor[] = [];
+  const open = async (path: string): Promise<Survivor> => {
+    const survivor = await openSurvivor(path, join(dir, COPIES_DIR, `${others.indexOf(path) + 1}`));
+    opened.push(survivor);
+    return survivor;
+  };
+  try {
+    const unlocked = await skipUnusable(others, (path) => locks.push(lockDataDir(path)));
+    await removeCopies(); // left by an interrupted call
+    const receiver = await requireUsable(dir, open);
+    const unopened = await skipUnusable(
+      others.filter((path) => !unlocked.some((skipped) => skipped.dir === path)),
+      open,
+    );
+    return await use([receiver, ...opened.slice(1)], [...unlocked, ...unopened]);
+  } finally {
+    await Promise.allSettled(opened.map(({ storage }) => storage.close()));
+    await removeCopies().catch(() => undefined); // The next call tries again.
+    for (const lock of locks) lock.release();
+  }
+}
+
+/** Calls `step` for each directory in turn, and returns those that it has found to be unusable. */
+async function skipUnusable(dirs: readonly string[], step: (dir: string) => unknown): Promise<Skipped> {
+  const skipped: Skipped[number][] = [];
+  for (const dir of dirs) {
+    try {
+      await step(dir);
+    } catch (error) {
+      if (!isUnusable(error)) throw error;
+      skipped.push({ dir, reason: describeCause(error) });
+    }
+  }
+  return skipped;
+}
+
+/** Calls `step` for the receiving directory, which cannot be skipped. */
+async function requireUsable<T>(dir: string, step: (dir: string) => T | Promise<T>): Promise<T> {
+  try {
+    return await step(dir);
+  } catch (error) {
+    if (!isUnusable(error)) throw error;
+    if (error.code === 'ERAFT_DATA_MISSING') throw noDataError(dir);
+    const advice = 'let another surviving node receive the result, or restore a backup';
     throw new EraftError('ERAFT_DATA_DAMAGED', {
       summary: `cannot recover ${dir}`,
-      reason: reason === null ? 'its damaged store was discarded, and is not rebuilt yet' : 'its store is damaged',
-      advice: 'use another surviving node, or restore a backup',
+      reason: describeCause(error),
+      advice,
     });
-  // `recoveredGroups` returns each group's state as loaded from disk. The name refers to ordinary crash recovery.
-  const metaGroupState = storage.recoveredGroups().find((candidate) => candidate.group === META_GROUP);
-  if (metaGroupState === undefined) throw noDataError(dir);
-  const log = survivingLogOf(metaGroupState, storage.identity.nodeId);
-  const survivingData = findSurvivingShards(storage);
-  if (log.lastIndex === 0 || survivingData.shards.length === 0) throw noDataError(dir);
-  const levelError = checkBuildSupportsLevel(log.conf.level, toBuildInfo(BUILD));
-  if (levelError !== undefined) throw new EraftError('ERAFT_VERSION', levelError);
-  const survivor = await inspectSurvivor(storage, metaGroupState, log, survivingData, lastWritten);
-  return { survivor, log };
-}
-
-/**
- * Describes a directory with a corrupted log. Such a log can be opened only by repairing it, which sets its damaged
- * part aside, so this is done in a copy. The copy needs no more disk space than the recovery itself.
- */
-async function inspectRepairedCopy(dir: string, lastWritten: Date | null): Promise<Survivor> {
-  const copy = join(dir, COPY_DIR);
-  const removeCopy = () => rm(copy, { recursive: true, force: true });
-  try {
-    await removeCopy(); // left by an interrupted call
-    for (const name of COPIED_NAMES.filter((each) => existsSync(join(dir, each))))
-      await cp(join(dir, name), join(copy, name), {
-        recursive: true,
-        dereference: true,
-        mode: constants.COPYFILE_FICLONE,
-      });
-    const storage = await openSurvivor(copy, /* repair */ true);
-    const { survivor } = await inspect(storage, dir, lastWritten).finally(() => storage.close());
-    return { ...survivor, problems: survivor.problems.map((problem) => problem.replaceAll(`/${COPY_DIR}`, '')) };
-  } catch (cause) {
-    if (EraftError.is(cause)) throw cause;
-    throw new EraftError('ERAFT_IO', `cannot copy ${dir} to inspect it: ${(cause as Error).message}`, { cause });
-  } finally {
-    await removeCopy();
   }
 }
 
-function logPositionsOf(survivor: Survivor): number[][] {
-  return [survivor, ...survivor.shards].map(({ lastTerm, lastIndex }) => [lastTerm, lastIndex]);
+function isUnusable(error: unknown): error is EraftError {
+  return EraftError.is(error) && UNUSABLE.includes(error.code);
 }
 
-/**
- * Opens and closes the directory, because opening swaps the new cluster's data into place. If the directory is locked,
- * a service manager has already restarted the node, and that process completes the swap.
- */
-async function completeDirectorySwap(dir: string): Promise<void> {
-  try {
-    await (await openSurvivor(dir, /* repair */ false)).close();
-  } catch (error) {
-    if (!EraftError.is(error) || error.code !== 'ERAFT_DATA_LOCKED') throw error;
+function describeCause({ explanation: { summary, reason } }: EraftError): string {
+  return reason === undefined ? summary : `${summary}: ${reason}`;
+}
+
+/** Terms and indexes say which data is newer only if the directories have one cluster and one committed log. */
+function assertOneHistory(dir: string, survivors: readonly Survivor[]): void {
+  const refuse = (reason: string, advice: string) =>
+    new EraftError('ERAFT_DATA_MISMATCH', { summary: `cannot recover ${dir}`, reason, advice });
+  // A restore or a recovery changes the bootstrap id. A cluster that starts again with empty disks keeps it.
+  const bootstrapIds = survivors.map(({ dir, storage }) => ({ dir, id: storage.identity.bootstrapId }));
+  const replicas = survivors.flatMap(({ replicas }) => replicas);
+  const clusterIds = replicas.flatMap(({ dir, state }) => (state?.clusterId ? [{ dir, id: state.clusterId }] : []));
+  for (const [first, ...rest] of [bootstrapIds, clusterIds]) {
+    const other = rest.find(({ id }) => id !== first?.id);
+    if (other !== undefined)
+      throw refuse(
+        `${first?.dir} and ${other.dir} belong to different clusters`,
+        'give only directories of one cluster. A restore or a recovery creates a new cluster; a directory that is already recovered has its old data in before-recovery',
+      );
   }
+  const [a, b] = findConflict(replicas) ?? [];
+  if (a !== undefined && b !== undefined)
+    throw refuse(
+      `${a.dir} and ${b.dir} have committed different entries in shard ${a.group}`,
+      'leave out one of them. To save its writes, recover it as a separate cluster',
+    );
 }
 
-/**
- * Writes the new cluster's data under a new directory id. Returns the path at which the old data is kept. `token`
- * identifies the open storage engine.
- */
-function createNewCluster({ token, identity }: Storage, dir: string, { conf }: SurvivingLog): Promise<string> {
+/** Writes the new cluster's data under a new directory id. Returns the path at which the old data is kept. */
+function createNewCluster(
+  survivors: readonly [Survivor, ...Survivor[]],
+  meta: SourceReplica,
+  ranges: readonly RangeSource[],
+  conf: GroupConf,
+): Promise<string> {
+  const tokens = new Map(survivors.map(({ dir, storage }) => [dir, storage.token]));
+  const replicaOf = ({ replica: { dir, group } }: SourceReplica) => ({ token: tokens.get(dir) ?? 0, group });
+  const sources = [
+    { ...replicaOf(meta), index: meta.state.index },
+    ...ranges.map((range) => ({
+      ...replicaOf(range),
+      index: range.index,
+      first: range.keys.first,
+      end: range.keys.end,
+    })),
+  ];
   const directoryId = randomBytes(8).toString('hex');
-  const encodedConf = encodeGroupConf(singleNodeConf(conf, identity.nodeId, directoryId));
-  return recoverDataDir(token, encodedConf, { dir, directoryId });
+  const encodedConf = encodeGroupConf(singleNodeConf(survivors, conf, directoryId));
+  return recoverDataDir(sources, Math.max(...survivors.map(lastRevisionOf)), encodedConf, {
+    dir: survivors[0].dir,
+    directoryId,
+  });
+}
+
+function lastRevisionOf({ storage }: Survivor): number {
+  const revisions = storage.recoveredGroups().map((group) => Math.max(group.nextRevision - 1, group.appliedRevision));
+  return Math.max(storage.usersFile.savedUsersRevision() ?? 0, ...revisions);
+}
+
+/** Returns an id above those of all nodes that the survivor knows, even from entries that were later replaced. */
+function nextNodeIdOf({ storage, replicas }: Survivor): number {
+  const nextIds = replicas.map(({ group, log: { conf } }) => {
+    const memberIds = [...conf.members.keys()].map(nodeOf);
+    return Math.max(group === META_GROUP ? (conf.nextId ?? 0) : 0, Math.max(...memberIds) + 1);
+  });
+  return Math.max(storage.identity.nodeId + 1, ...nextIds);
 }
 
 /**
- * Returns a configuration with this node as its only voter. The target number of voters is preserved, so nodes that
- * join later are promoted until it is reached. Continuous backup is the only setting that is not carried over.
+ * Returns a configuration with the first survivor as its only voter. The target number of voters is preserved, so nodes
+ * that join later are promoted until it is reached. Continuous backup is the only setting that is not carried over.
  */
-function singleNodeConf(conf: GroupConf, nodeId: number, directoryId: string): GroupConf {
-  const { members, nextId } = conf;
-  const address = members.get(nodeId)?.address;
+function singleNodeConf(
+  survivors: readonly [Survivor, ...Survivor[]],
+  conf: GroupConf,
+  directoryId: string,
+): GroupConf {
+  const { nodeId } = survivors[0].storage.identity;
   return {
-    members: new Map([[nodeId, { directoryId, role: ROLE.voter, address }]]),
-    nextId: Math.max(nextId ?? 0, nodeId + 1, ...[...members.keys()].map((memberId) => memberId + 1)),
+    members: new Map([[nodeId, { directoryId, role: ROLE.voter, address: conf.members.get(nodeId)?.address }]]),
+    nextId: Math.max(...survivors.map(nextNodeIdOf)),
     ...settingsOf(conf),
     backup: undefined,
   };
-}
-
-/** Opens the directory under the identity that is stored in it. With `repair`, a corrupted log is accepted. */
-async function openSurvivor(dir: string, repair: boolean): Promise<Storage> {
-  const options = { dir, mustExist: true, salvageLog: repair, rebuildStore: repair };
-  try {
-    return await openStorage({ ...options, onProgress: () => undefined });
-  } catch (error) {
-    if (!EraftError.is(error)) throw error;
-    if (error.code === 'ERAFT_DATA_MISSING') throw noDataError(dir);
-    if (isCorrupted(error) && !repair) throw cannotRecoverError(dir, ['its data is corrupted'], error);
-    throw error;
-  }
-}
-
-function isCorrupted({ code }: EraftError): boolean {
-  return code === 'ERAFT_LOG_LOST' || code === 'ERAFT_DATA_DAMAGED';
 }
 
 function noDataError(dir: string): EraftError {
   return new EraftError('ERAFT_DATA_MISSING', `nothing to recover: ${dir} contains no node data`);
 }
 
-function cannotRecoverError(dir: string, problems: readonly string[], cause?: EraftError): EraftError {
+function noSourceError(dir: string, survivors: readonly Survivor[]): EraftError {
+  const hasEntries = survivors.some(({ replicas }) => replicas.some(({ log }) => log.last.index > 0));
+  if (!hasEntries) return noDataError(dir);
+  return new EraftError('ERAFT_DATA_DAMAGED', {
+    summary: `cannot recover ${dir}`,
+    reason:
+      'a recovery needs the meta group and at least one shard, but their data is damaged, discarded or on other nodes',
+    advice: 'add the directories of other surviving nodes with from (--from), or restore a backup',
+  });
+}
+
+function problemsError(dir: string, problems: readonly string[], sources: readonly SourceReplica[]): EraftError {
+  const code = sources.some(({ replica }) => replica.logDamage !== undefined) ? 'ERAFT_DATA_DAMAGED' : 'ERAFT_CONFIG';
   const advice =
-    'fix the problem, or use another surviving node or a backup. As a last resort, set force (--force); data that this directory lacks is then lost. ' +
-    'To save keys that only another survivor has, recover that node too, and copy them with eraft export and eraft import';
-  const explanation = { summary: `cannot recover ${dir}`, reason: problems.join('; '), advice };
-  return new EraftError(cause?.code ?? 'ERAFT_CONFIG', explanation, { cause });
+    'fix the problem, add the directories of other surviving nodes with from (--from), or restore a backup. As a last resort, set force (--force); data that these directories lack is then lost';
+  return new EraftError(code, { summary: `cannot recover ${dir}`, reason: problems.join('; '), advice });
 }

@@ -150,29 +150,31 @@ export class Store extends KeyValueClient {
   }
 
   /**
-   * Unsafe recovery: turns the data directory of one stopped node into a new single-node cluster. Use it only after a
-   * majority of the voters was lost permanently, and read docs/how-to/operate/quorum-loss.md first.
+   * Unsafe recovery: creates a new single-node cluster from the data directories of the surviving nodes, which must be
+   * stopped. Use it only after a quorum was lost permanently, and read docs/how-to/operate/quorum-loss.md first.
    *
-   * The new cluster contains everything in the directory, including writes that were never acknowledged. Acknowledged
-   * writes that had not reached this node are lost. Afterwards, open the directory as before and let other nodes join
-   * it. If the call is interrupted, repeat it.
+   * Each shard is taken from its most up-to-date replica, including writes that were never acknowledged. Acknowledged
+   * writes that had not reached that replica are lost. Only `dir` changes. Afterwards, open it as before and let other
+   * nodes join it. If the call is interrupted, repeat it.
    *
-   * @param options - The directory, and a callback that confirms the recovery. See {@link RecoverOptions}.
-   * @returns The path of a directory with the old data, which you can delete once the new cluster is healthy. Null if
-   *   `confirm` returned false or `dryRun` is set.
+   * @param options - The directories, and a callback that confirms the recovery. See {@link RecoverOptions}.
+   * @returns The path of a directory with the old data of `dir`, which you can delete once the new cluster is healthy.
+   *   Null if `confirm` returned false or `dryRun` is set.
    * @throws {@link EraftError} with one of these codes, in which case no new cluster was created:
-   * - `ERAFT_DATA_LOCKED` if the node is still running.
-   * - `ERAFT_DATA_MISSING` if the directory contains no data.
-   * - `ERAFT_CONFIG` if {@link Survivor.problems} is not empty, or `ERAFT_DATA_DAMAGED` if the data is corrupted. See
+   * - `ERAFT_DATA_LOCKED` if one of the nodes is still running.
+   * - `ERAFT_DATA_MISSING` if `dir` contains no data.
+   * - `ERAFT_DATA_MISMATCH` if the directories belong to different clusters, or have committed different entries.
+   * - `ERAFT_CONFIG` if {@link RecoveryPlan.problems} is not empty, or `ERAFT_DATA_DAMAGED` if the data is corrupted. See
    *   `force`.
    * - `ERAFT_DATA_VERSION`, `ERAFT_VERSION` or `ERAFT_CANNOT_APPLY` if this version of eraft cannot use the data.
-   * - `ERAFT_IO` or `ERAFT_DISK_FULL` if the new data cannot be written.
+   * - `ERAFT_IO` or `ERAFT_DISK_FULL` if a directory cannot be read, or the new data cannot be written.
    * @example
    * const oldDataDir = await Store.recover({
    *   dir: './node-1',
-   *   confirm: ({ lastTerm, lastIndex }) => {
-   *     console.log(`the log ends at term ${lastTerm}, index ${lastIndex}`);
-   *     return true;
+   *   from: ['./node-2', './node-3'],
+   *   confirm: ({ ranges, skipped }) => {
+   *     for (const { shard, dir } of ranges) console.log(`shard ${shard} comes from ${dir}`);
+   *     return skipped.length === 0;
    *   },
    * });
    */

@@ -1,25 +1,56 @@
 import { decodeGroupConf, type GroupConf, initialConf } from '../proto/group-conf.js';
 import type { GroupRecovery } from '../storage/index.js';
 
-/** The last position and membership of one Raft group's log in a data directory. */
-export interface SurvivingLog {
-  readonly lastTerm: number;
-  /** Zero if the directory has no data for the group. */
-  readonly lastIndex: number;
-  /** The latest membership configuration, whether or not it is committed. */
-  readonly conf: GroupConf;
+export interface LogPosition {
+  readonly term: number;
+  readonly index: number;
 }
 
-/** Describes the group from its log. Without a stored configuration, `nodeId` is taken to be its only member. */
+/** One Raft group's log in a surviving data directory. */
+export interface SurvivingLog {
+  /** The last entry. Its index is zero if the log has never had one. */
+  readonly last: LogPosition;
+  /** The highest index that is known to be committed. */
+  readonly commit: number;
+  /** The last compacted entry, followed by the first retained entry of each term. */
+  readonly termStarts: readonly [LogPosition, ...LogPosition[]];
+  /** The latest membership configuration, whether or not it is committed. */
+  readonly conf: GroupConf;
+  /** False if the log has no configuration, as after its loss. `conf` then has only the local node. */
+  readonly hasConf: boolean;
+}
+
 export function survivingLogOf(groupState: GroupRecovery, nodeId: number): SurvivingLog {
-  const { lastIndex, confRecords } = groupState;
-  // `termRuns` is a flat list of (first index, term) pairs, so its last element is the term of the last log entry. If
-  // the log is empty, the term of the last compacted entry is used.
-  const lastTerm = groupState.termRuns.at(-1) ?? groupState.compactedTerm;
+  const { compactedIndex, compactedTerm, lastIndex, termRuns, confRecords } = groupState;
+  const termStarts: [LogPosition, ...LogPosition[]] = [{ term: compactedTerm, index: compactedIndex }];
+  for (let i = 0; i < termRuns.length; i += 2) termStarts.push({ index: termRuns[i] ?? 0, term: termRuns[i + 1] ?? 0 });
   // `confRecords` are the configuration entries in the log, and `groupState.conf` is the configuration that precedes
   // them.
   const encodedConf = confRecords.at(-1)?.conf ?? groupState.conf;
-  const conf =
-    encodedConf === undefined || encodedConf.length === 0 ? initialConf([nodeId]) : decodeGroupConf(encodedConf);
-  return { lastTerm, lastIndex, conf };
+  const hasConf = encodedConf !== undefined && encodedConf.length > 0;
+  return {
+    last: { term: termRuns.at(-1) ?? compactedTerm, index: lastIndex },
+    commit: Math.min(Math.max(groupState.commit, groupState.appliedIndex, compactedIndex), lastIndex),
+    termStarts,
+    conf: hasConf ? decodeGroupConf(encodedConf) : initialConf([nodeId]),
+    hasConf,
+  };
+}
+
+/** Returns a positive number if `a` is more up to date than `b`, as Raft defines it. Both must be of one group. */
+export function comparePositions(a: LogPosition, b: LogPosition): number {
+  return a.term - b.term || a.index - b.index;
+}
+
+/** Returns whether `log` provably lacks an entry that `other`, a log of the same group, knows to be committed. */
+export function lacksCommitted(log: SurvivingLog, other: SurvivingLog): boolean {
+  if (log.last.index < other.commit) return true;
+  const [compacted] = log.termStarts;
+  const committedTerm = termAt(other, other.commit);
+  // The terms of compacted entries are unknown, but terms never decrease along a log.
+  return other.commit < compacted.index ? compacted.term < committedTerm : termAt(log, other.commit) !== committedTerm;
+}
+
+function termAt({ termStarts }: SurvivingLog, index: number): number {
+  return termStarts.findLast((start) => start.index <= index)?.term ?? 0;
 }

@@ -182,8 +182,8 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
   }
 
   /**
-   * Performs an unsafe recovery: creates a new cluster from one surviving data directory after a quorum was lost
-   * permanently. Commands that this node had not received are lost. The options, result and errors are those of
+   * Performs an unsafe recovery: creates a new cluster from the surviving data directories after a quorum was lost
+   * permanently. Commands that no survivor had received are lost. The options, result and errors are those of
    * `Store.recover`. Delete any state that the state machine keeps on disk, because positions may be used again.
    *
    * @example

@@ -35,8 +35,11 @@ export {
   type InspectedStoreGroup,
   type InspectionResult,
   inspectFiles,
+  lockDataDir,
   recoverDataDir,
   restoreDataDir,
+  type SurvivingState,
+  survivingStates,
 } from './offline-tools.js';
 export {
   resolveStorageTuning,

@@ -5,7 +5,7 @@
 // may use, normally `revision + 1`.
 import { EraftError } from '../base/errors.js';
 import { foreignFileError } from './foreign-files.js';
-import { awaitNative, loadAddon } from './native.js';
+import { awaitNative, callNative, type EngineRecoverySource, type EngineSurvivingState, loadAddon } from './native.js';
 import { type StorageOptions, toEngineOptions } from './options.js';
 
 /** The state of one group in an inspected WAL. */
@@ -198,23 +198,44 @@ export async function restoreDataDir(
   );
 }
 
+/** The state that a replica reaches by applying all entries that it can, committed or not. */
+export type SurvivingState = Readonly<EngineSurvivingState>;
+
 /**
- * Performs unsafe recovery: builds a data directory for a new cluster with the membership `conf`, from all data of a
- * surviving node, including uncommitted entries. The node must be stopped, and the caller must have opened its
- * directory as a `Storage`. The new directory replaces the survivor's at the next open with the same node id and
- * bootstrap id.
+ * Keeps nodes from starting in a data directory until `release` is called. The directory is not changed.
  *
- * @param storageToken - The `token` of that `Storage`, a number by which the addon finds it.
- * @param options - `dir` is the survivor's data directory, and `directoryId` is the id for the new one.
- * @returns The path at which the old data is kept after it is replaced.
+ * @throws {@link EraftError} `ERAFT_DATA_LOCKED` or `ERAFT_IO`; `ERAFT_DATA_MISSING`, `ERAFT_DATA_DAMAGED` or
+ *   `ERAFT_DATA_VERSION` unless it has a valid identity file.
+ */
+export function lockDataDir(dir: string): { release(): void } {
+  return callNative(() => new (loadAddon().DirectoryLock)(dir));
+}
+
+/**
+ * Returns the state of each replica that has one, and whose rows can all be read. It reads them on another thread.
+ *
+ * @param storageToken - The `token` of a `Storage`, which must be a disposable copy of a data directory.
+ */
+export function survivingStates(storageToken: number): Promise<SurvivingState[]> {
+  return awaitNative(() => loadAddon().survivingStates(storageToken));
+}
+
+/**
+ * Performs unsafe recovery: replaces the contents of `dir`, which the caller has locked, by those of a new cluster with
+ * the membership `conf`. Its revisions exceed `lastRevision`.
+ *
+ * @param sources - The meta group's own rows, followed by disjoint key ranges. The first source of each group decides
+ *   the transactions that this group coordinates.
+ * @param options - `directoryId` is the id that the directory gets.
+ * @returns The path at which the old contents are kept.
  * @throws {@link EraftError} `ERAFT_CONFIG`, `ERAFT_DATA_DAMAGED`, `ERAFT_CANNOT_APPLY`, `ERAFT_IO` or
- *   `ERAFT_DISK_FULL`. Nothing has changed in these cases.
+ *   `ERAFT_DISK_FULL`. The next start then finds either all of the old contents or all of the new ones.
  */
 export async function recoverDataDir(
-  storageToken: number,
+  sources: EngineRecoverySource[],
+  lastRevision: number,
   conf: Uint8Array,
-  { dir, directoryId }: { readonly dir: string; readonly directoryId?: string | undefined },
+  options: { readonly dir: string; readonly directoryId: string },
 ): Promise<string> {
-  const options = toEngineOptions({ dir, directoryId });
-  return awaitNative(() => loadAddon().Engine.recover(storageToken, conf, options));
+  return awaitNative(() => loadAddon().recoverDataDir(sources, lastRevision, conf, toEngineOptions(options)));
 }

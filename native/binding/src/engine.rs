@@ -953,30 +953,6 @@ impl Engine {
         })
     }
 
-    /// Unsafe recovery: builds the data directory of a new cluster, with the Raft configuration
-    /// `conf`, from all data of a surviving node, committed or not. `token` is the `Engine.token`
-    /// of that node's open engine. The new directory replaces the old one at the next start.
-    /// Resolves with the path at which the old one will be kept.
-    ///
-    /// The fields of `options` that name a directory or identify a node and its cluster are ignored.
-    ///
-    /// Rejects with ERAFT_CONFIG, ERAFT_DATA_DAMAGED, ERAFT_CANNOT_APPLY, ERAFT_IO or
-    /// ERAFT_DISK_FULL; nothing is changed then.
-    #[napi(catch_unwind, ts_return_type = "Promise<string>")]
-    pub fn recover(
-        token: u32,
-        conf: Uint8ArraySlice<'_>,
-        options: EngineOptions,
-    ) -> Result<AsyncTask<Blocking<String>>> {
-        let conf = conf.to_vec();
-        let options = options.into_core()?;
-        Ok(Blocking::spawn(move || {
-            let survivor = CoreEngine::find(token).ok_or_else(EngineError::closed)?;
-            let old_data_dir = engine::recover_data_dir(&survivor, conf, options)?;
-            Ok(old_data_dir.display().to_string())
-        }))
-    }
-
     /// Describes a snapshot, a log directory or a data directory as a JSON object, without changing
     /// it.
     ///

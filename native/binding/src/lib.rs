@@ -25,4 +25,5 @@ pub mod allocator;
 pub mod backup_filter;
 pub mod cpu;
 pub mod panics;
+pub mod recovery;
 pub mod sockets;

@@ -5,8 +5,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { EXIT } from '../../../ts/cli/exit.js';
 import { Client } from '../../../ts/client.js';
-import type { Survivor } from '../../../ts/embed/survivor.js';
-import { Store } from '../../../ts/index.js';
+import { type RecoveryPlan, Store } from '../../../ts/index.js';
 import type { InspectedBackup } from '../../../ts/storage/offline-tools.js';
 import { eraft } from '../../support/cli.js';
 import { withTempDir } from '../../support/directories.js';
@@ -41,21 +40,13 @@ async function withShards(dir: string, nodeCount: number, body: (endpoints: stri
   }
 }
 
-/** Starts only one node of a stopped cluster, with the ports that the supervisor chose, and connects a client to it. */
-async function startNode(dir: string, id = 1): Promise<[ServerProcess, Client, string]> {
+/** Starts only node 1 of a stopped cluster, with the ports that the supervisor chose, and connects a client to it. */
+async function startNode(dir: string): Promise<[ServerProcess, Client]> {
   const ports = JSON.parse(readFileSync(join(dir, 'ports.json'), 'utf8')) as Record<'client' | 'peer', number[]>;
-  const [clientPort = 0, peerPort = 0] = [ports.client[id - 1], ports.peer[id - 1]];
+  const [clientPort = 0, peerPort = 0] = [ports.client[0], ports.peer[0]];
   const peers = ports.peer.map((port, i) => `${i + 1}=127.0.0.1:${port}`).join(',');
-  const server = await ServerProcess.start(
-    join(dir, `node-${id}`),
-    clientPort,
-    peerPort,
-    '--id',
-    `${id}`,
-    '--peers',
-    peers,
-  );
-  return [server, await Client.connect(`127.0.0.1:${clientPort}`), `127.0.0.1:${clientPort}`];
+  const server = await ServerProcess.start(join(dir, 'node-1'), clientPort, peerPort, '--id', '1', '--peers', peers);
+  return [server, await Client.connect(`127.0.0.1:${clientPort}`)];
 }
 
 test(
@@ -121,7 +112,10 @@ test(
       const recovered = await eraft(['recover', '--dir', join(dir, 'node-1'), '--yes']);
       assert.equal(recovered.code, EXIT.ok, recovered.stderr);
       // Compares the table row of the shard that starts at 'i'. `cellsOf` returns the cells of the first matching row.
-      assertGolden('shard in the summary of recover', maskNumbers(cellsOf(recovered.stdout, /(?<=\s)i\b/).join(' | ')));
+      assertGolden(
+        'shard in the summary of recover',
+        maskNumbers(cellsOf(recovered.stdout.replaceAll(dir, '<dir>'), /\si to /).join(' | ')),
+      );
       const [server, client] = await startNode(dir);
       assert.equal(await keysOf(client), KEYS.join(''));
       const { shards } = await client.cluster.split('k'); // The recovered store has one shard, and can be split again.
@@ -162,31 +156,22 @@ test(
       const dataDir = join(dir, 'node-1');
       const refused = await eraft(['recover', '--dir', dataDir, '--yes']);
       assert.equal(refused.code, EXIT.usage, refused.stdout);
-      assertMentions(refused.stderr, '--force', 'eraft export', ...(missingStart === '' ? [] : [missingStart]));
+      assertMentions(refused.stderr, '--force', '--from', ...(missingStart === '' ? [] : [missingStart]));
       // The wording of the problem depends on which shard is missing, and that differs between runs. So take the
       // expected text from a dry run.
       const dryRun = await eraft(['recover', '--dir', dataDir, '--dry-run', '--json']);
-      // A `Survivor` describes the data directory of the surviving node.
-      const { problems, shards } = JSON.parse(dryRun.stdout) as Survivor;
-      assert.deepEqual([problems.length, shards.length], [1, 3], dryRun.stdout);
+      const { problems, ranges, missing } = JSON.parse(dryRun.stdout) as RecoveryPlan;
+      assert.deepEqual(
+        [problems.length, ranges.length, missing.map(({ start }) => start)],
+        [1, 3, [missingStart]],
+        dryRun.stdout,
+      );
       assertMentions(refused.stderr, ...problems);
       const forced = await eraft(['recover', '--dir', dataDir, '--yes', '--force']);
       assert.equal(forced.code, EXIT.ok, forced.stderr);
-      const [server, client, address] = await startNode(dir);
+      const [server, client] = await startNode(dir);
       const remainingKeys = KEYS.filter((key) => !isInShard(missingStart, key));
       assert.equal(await keysOf(client), remainingKeys.join(''));
-
-      // Every other node has the missing shard. Recovered as a second cluster, it can supply those keys.
-      assert.equal((await eraft(['recover', '--dir', join(dir, 'node-2'), '--yes', '--force'])).code, EXIT.ok);
-      const [secondServer, secondClient, secondAddress] = await startNode(dir, 2);
-      await secondClient.close();
-      const key = missingStart || '0';
-      const selection = [join(dir, 'missing.jsonl'), '--prefix', key, '--endpoints'];
-      const exported = await eraft(['export', ...selection, secondAddress]);
-      await secondServer.stop();
-      const imported = await eraft(['import', ...selection, address]);
-      assert.deepEqual([exported.code, imported.code], [EXIT.ok, EXIT.ok], exported.stderr + imported.stderr);
-      assert.equal(await client.as('utf8', 'utf8').get(key), `of ${key}`);
       await client.close();
       await server.stop();
     }),

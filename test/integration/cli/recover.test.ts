@@ -10,6 +10,7 @@ import {
   openSync,
   readdirSync,
   readFileSync,
+  renameSync,
   rmSync,
   writeSync,
 } from 'node:fs';
@@ -18,7 +19,7 @@ import { test } from 'node:test';
 import { isDeepStrictEqual } from 'node:util';
 import { EXIT } from '../../../ts/cli/exit.js';
 import { Client } from '../../../ts/client.js';
-import { Store } from '../../../ts/index.js';
+import { type RecoveryPlan, Store } from '../../../ts/index.js';
 import { openStorage } from '../../../ts/storage/index.js';
 import { CLI_PATH, cleanEnvironment, eraft } from '../../support/cli.js';
 import { withTempDir } from '../../support/directories.js';
@@ -29,16 +30,7 @@ import { ServerProcess } from '../../support/server-process.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
-interface RecoverySummary {
-  readonly id: number;
-  readonly clusterId: string;
-  readonly lastTerm: number;
-  readonly lastIndex: number;
-  readonly lastWritten: string;
-  readonly peers: readonly { readonly id: number }[];
-  readonly problems: readonly string[];
-  readonly oldDataDir: string | null;
-}
+type RecoverySummary = RecoveryPlan & { readonly oldDataDir: string | null };
 
 async function dryRun(dir: string): Promise<RecoverySummary> {
   const result = await eraft(['recover', '--dir', dir, '--dry-run', '--json']);
@@ -93,8 +85,8 @@ async function recoverSurvivor(node: ServerProcess, dir: string): Promise<string
   await node.stop();
 
   const before = await dryRun(dir);
-  assert.ok(before.lastTerm > 0 && before.lastIndex > KEY_COUNT && before.clusterId !== null);
-  assert.deepEqual([before.id, before.peers.map(({ id }) => id), before.oldDataDir], [1, [2, 3], null]);
+  assert.ok(before.meta.lastTerm > 0 && before.meta.lastIndex > KEY_COUNT && before.clusterId !== null);
+  assert.deepEqual([before.directories[0]?.id, before.peers.map(({ id }) => id), before.oldDataDir], [1, [2, 3], null]);
   const unconfirmed = await eraft(['recover', '--dir', dir]);
   assert.equal(unconfirmed.code, EXIT.usage, unconfirmed.stdout);
   assertGolden('consequences', unconfirmed.stdout.split('\n\n').at(-1) ?? '');
@@ -130,7 +122,7 @@ async function assertRecoveryIsRefused(dir: string, goldenLabel: string): Promis
   const refused = await eraft(['recover', '--dir', dir, '--yes']);
   assert.equal(refused.code, EXIT.usage);
   const [problem = ''] = (await dryRun(dir)).problems;
-  assertGolden(goldenLabel, maskNumbers(problem));
+  assertGolden(goldenLabel, maskNumbers(problem.replaceAll(dir, '<dir>')));
   assertMentions(refused.stderr, problem);
 }
 
@@ -274,9 +266,36 @@ test('a corrupt log is recovered only with --force, and is unchanged until the r
     // The problem is the last row of the summary. The text after its colon is the storage engine's description of the
     // corruption.
     const problem = lastLine(forced.stdout.split('\n\n')[0] ?? '');
-    assertGolden('forced recovery of a damaged log', problem.replace(/: .*/, ': <damage>'));
+    assertGolden('forced recovery of a damaged log', problem.replace(/: .*/, ': <damage>').replace(dir, '<dir>'));
     assert.equal(await countKeys(dir), 100, 'the store must still have all keys');
   }));
+
+test('a start refuses a corrupt log after an interrupted recovery, and after the old data was moved back', () =>
+  withTempDir(async (dir) => {
+    await createFilledStore(dir);
+    corruptLog(dir);
+    // The process is killed after it has salvaged the log.
+    const script = `
+      const { Store } = await import(${JSON.stringify(new URL('../../../ts/index.js', import.meta.url))});
+      await Store.recover({ dir: process.argv[1], force: true, confirm: () => process.kill(process.pid, 'SIGKILL') });`;
+    const child = spawn(process.execPath, ['--input-type=module', '--eval', script, dir], { stdio: 'inherit' });
+    assert.deepEqual(await once(child, 'exit'), [null, 'SIGKILL']);
+    await assert.rejects(Store.open({ dir }), { code: 'ERAFT_LOG_LOST' });
+
+    const oldDataDir = (await Store.recover({ dir, force: true, confirm: () => true })) ?? assert.fail();
+    assert.equal(await countKeys(dir), 100);
+    for (const name of readdirSync(oldDataDir)) {
+      rmSync(join(dir, name), { recursive: true, force: true });
+      renameSync(join(oldDataDir, name), join(dir, name));
+    }
+    await assert.rejects(Store.open({ dir }), { code: 'ERAFT_LOG_LOST' });
+  }));
+
+test('a second --dir is rejected instead of replacing the first', async () => {
+  const result = await eraft(['recover', '--dir', 'first', '--dir', 'second', '--yes']);
+  assert.equal(result.code, EXIT.usage);
+  assertMentions(result.stderr, '--from');
+});
 
 test('a survivor whose corrupt log names a shard that its store lacks is recovered up to the corruption', () =>
   withTempDir(async (dir) => {

@@ -51,11 +51,10 @@ impl BackupChain<'_> {
         store: &Store,
         merged: &StagedState,
     ) -> Result<(), EngineError> {
-        // Staging a shard empties its key range, so it must precede the replay.
         let stage = |header: &Header| {
             store.stage_shard_for_merge(merged, &key_range_of(header), header.group == META_GROUP)
         };
-        let staged = headers.iter().map(stage).collect::<Result<Vec<_>, _>>()?;
+        let staged: Vec<_> = headers.iter().map(stage).collect();
         let mut replay = store.replay_backup(merged);
         for shard in Reader::open_all(fs, self.full)? {
             let system = shard.header().system;

@@ -72,7 +72,8 @@ pub(super) fn prepare(fs: &dyn FileSystem, dir: &Path) -> Result<PathBuf, Engine
     // `fs.id` returns (device, inode).
     let device = |path: &Path| fs.id(path).map(|id| id.0).map_err(|e| io_error(path, &e));
     for name in [LOG_DIR, STORE_DIR] {
-        if device(&dir.join(name))? != device(dir)? {
+        let path = dir.join(name);
+        if exists(fs, &path)? && device(&path)? != device(dir)? {
             let reason = format!(
                 "its {name} directory is on another file system, so it cannot be moved by a rename"
             );

@@ -77,14 +77,11 @@ pub(super) fn incomplete_dir_error(dir: &Path, cause: Cause, reason: &str) -> En
     .with_cause(cause)
 }
 
-/// Checks that `dir` has a valid identity file.
+/// Returns the identity of `dir`, which must have a valid one.
 ///
-/// @throws ERAFT_DATA_MISSING
-pub(super) fn require_identity(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
-    match Identity::read(fs, dir)? {
-        Some(_) => Ok(()),
-        None => Err(no_store_error(dir)),
-    }
+/// @throws ERAFT_DATA_MISSING, ERAFT_DATA_DAMAGED, ERAFT_DATA_VERSION
+pub(super) fn require_identity(fs: &dyn FileSystem, dir: &Path) -> Result<Identity, EngineError> {
+    Identity::read(fs, dir)?.ok_or_else(|| no_store_error(dir))
 }
 
 fn no_store_error(dir: &Path) -> EngineError {

@@ -40,6 +40,24 @@ impl DirLock {
         dir: &Path,
         memory_disk_name: Option<&str>,
     ) -> Result<DirLock, EngineError> {
+        // The holder is written into the file for error messages.
+        let lock_file = |path: &Path, holder: &str| fs.lock(path, &format!("{holder}\n"));
+        DirLock::acquire_with(fs, dir, memory_disk_name, lock_file)
+    }
+
+    /// Like `acquire` on the real file system, but leaves the contents of the lock file as they are.
+    /// They tell the next start whether the node has crashed.
+    pub(super) fn acquire_without_writing(dir: &Path) -> Result<DirLock, EngineError> {
+        let lock_file = |path: &Path, _: &str| sys::lock_without_writing(path);
+        DirLock::acquire_with(&sys::RealFileSystem, dir, None, lock_file)
+    }
+
+    fn acquire_with(
+        fs: &dyn FileSystem,
+        dir: &Path,
+        memory_disk_name: Option<&str>,
+        lock_file: impl FnOnce(&Path, &str) -> io::Result<Box<dyn Lock>>,
+    ) -> Result<DirLock, EngineError> {
         let mut holder_text = std::process::id().to_string();
         if memory_disk_name.is_none() {
             check_owner(dir)?;
@@ -57,8 +75,7 @@ impl DirLock {
         // entry.
         let mut lock = DirLock { file: None, key };
         let path = dir.join(LOCK_FILE);
-        // Takes the flock, and writes `holder_text` into the file for error messages.
-        match fs.lock(&path, &format!("{holder_text}\n")) {
+        match lock_file(&path, &holder_text) {
             Ok(file) => lock.file = Some(file),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 let text = sys::read_file(fs, &path).unwrap_or_default(); // empty if unreadable

@@ -60,6 +60,7 @@ mod salvage;
 mod snapshots;
 mod split;
 mod store_slot;
+mod surviving_state;
 mod unsafe_recovery;
 mod users_file;
 
@@ -79,6 +80,7 @@ pub use self::identity::{IDENTITY_BYTES, Identity};
 pub use self::incarnations::{INCARNATIONS_FILE, Incarnations, StoredIncarnations};
 pub use self::inspect::inspect_files;
 pub use self::leases::LeaseCheck;
+pub use self::lock::DirLock;
 pub use self::memory_disk::{
     copy_memory_disk, crash_memory_disk, delete_memory_disk, limit_memory_disk,
     memory_file_checksums, memory_files, memory_membership_record, memory_store,
@@ -90,5 +92,6 @@ pub use self::restore::{Locks, restore_data_dir};
 pub use self::snapshots::receive::Announcement;
 pub use self::snapshots::requests::SnapshotRequest;
 pub use self::snapshots::stream::StreamContent;
-pub use self::unsafe_recovery::recover_data_dir;
+pub use self::surviving_state::{SurvivingState, surviving_states};
+pub use self::unsafe_recovery::{RecoverySource, lock_survivor, recover_data_dir};
 pub use self::users_file::SavedUsers;

@@ -6,7 +6,7 @@ use crate::store::{ApplyMode, Store, StoreError};
 use crate::wal::{Wal, WalError};
 
 /// The bytes of log entries that are read and applied at a time.
-const READ_BATCH_BYTES: usize = 4 * 1024 * 1024;
+pub(super) const READ_BATCH_BYTES: usize = 4 * 1024 * 1024;
 
 /// Applies the group's entries from its applied index + 1 up to `last_index`.
 ///

@@ -119,7 +119,7 @@ fn load_full_backup(
     for mut shard in shards {
         let (group, key_range) = (shard.header().group, key_range_of(shard.header()));
         // Only the meta group's own rows, such as the user accounts, are kept.
-        let staged = store.stage_shard_for_merge(merged, &key_range, group == META_GROUP)?;
+        let staged = store.stage_shard_for_merge(merged, &key_range, group == META_GROUP);
         load_snapshot(store, group, &staged, &mut shard)?;
     }
     Ok(())

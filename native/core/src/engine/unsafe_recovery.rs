@@ -1,85 +1,99 @@
-//! Unsafe recovery: creates a new cluster from one surviving node, after the old cluster has
-//! permanently lost its quorum.
+//! Unsafe recovery: creates a new cluster from the surviving nodes, after the old cluster has
+//! permanently lost a quorum. The caller chooses the replica that supplies each key range
+//! (ts/embed/recovery-sources.ts).
 //!
-//! SAFETY: no data that the survivor holds is lost.
-//! Claim:   for every shard with a replica on the survivor, the new state includes all entries up
-//!          to the end of its log. If a damaged log starts after the applied index, only the
-//!          applied state is kept, which the operator must accept with `--force`.
-//! Why:     the applied state is copied, and all later entries are applied on top of it, even if
-//!          they are not known to be committed. The lost quorum may have committed any of them.
-//! Tested:  tests/engine/unsafe_recovery.rs; test/integration/cli/recover.test.ts.
+//! SAFETY: no data that a chosen replica holds is lost, and none from another replica is added.
+//! Claim:   each key has the state that its source reaches at the given index.
+//! Why:     the source applies its own log up to that index, even if the entries are not known to
+//!          be committed. The lost quorum may have committed any of them. Then only the rows of
+//!          the given keys are copied.
+//! Assumes: the key ranges of the sources are disjoint.
+//! Tested:  tests/engine/unsafe_recovery.rs, tests/engine/merge.rs;
+//!          test/integration/embed/recovery.test.ts.
 //!
-//! SAFETY: the survivor remains a valid member of the old cluster until the directory swap.
-//! Claim:   after an aborted or interrupted recovery, the survivor can be started as before.
-//! Why:     the old cluster may still replace uncommitted entries, so they are applied only to the
-//!          store of a new directory (`dir_swap`), never to the old store.
+//! SAFETY: each survivor remains a valid member of the old cluster until its directory is swapped.
+//! Claim:   after an aborted or interrupted recovery, the survivors can be started as before.
+//! Why:     the old cluster may still replace uncommitted entries, so they are applied only to
+//!          copies. The result is built in a new directory (`dir_swap`).
+//! Assumes: the engine of each source is a disposable copy (ts/embed/survivor.ts).
 //! Tested:  the same tests.
 
-use std::path::PathBuf;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use super::core::Core;
 use super::dir_swap;
 use super::error::EngineError;
 use super::groups::META_GROUP;
 use super::handle::Engine;
+use super::identity_check::require_identity;
+use super::lock::DirLock;
 use super::options::Options;
 use super::os_error::exists;
 use super::replay::replay;
 use super::restore::{check_restorable, create_cluster_dir};
-use crate::store::{AppliedPosition, Deadlines, KeyRange, StagedState, Store};
+use crate::store::{AppliedPosition, Deadlines, Export, KeyRange, StagedState, Store};
+use crate::sys::RealFileSystem;
 
 /// The bytes of rows that are copied in one write.
 const COPY_BATCH_BYTES: usize = 4 * 1024 * 1024;
 
-/// Builds the data directory of a new cluster from all data of `engine`, with the Raft
-/// configuration `conf`. All shards are merged into the meta group, the only Raft group of a new
-/// cluster. The new directory replaces the survivor's at the next start. Returns the path at which
-/// the old data will be kept. Blocks.
+/// A part of the new cluster's data: the state of one replica at the log index `index`.
+pub struct RecoverySource {
+    /// An open copy of the replica's data directory. The recovery applies entries to it.
+    pub engine: Arc<Engine>,
+    pub group: u32,
+    pub index: u64,
+    /// The client keys to take. A range of system keys selects the meta group's own rows instead,
+    /// such as the user accounts.
+    pub key_range: KeyRange,
+}
+
+/// Locks the data directory of a surviving node, without changing it.
 ///
-/// The `dir`, `node_id` and `bootstrap_id` of `options` are ignored.
+/// @throws ERAFT_DATA_LOCKED, ERAFT_IO; the errors of `require_identity`
+pub fn lock_survivor(dir: &Path) -> Result<DirLock, EngineError> {
+    // The identity file may be missing if a crash interrupted a directory swap.
+    if !dir_swap::has_pending_swap(&RealFileSystem, dir)? {
+        require_identity(&RealFileSystem, dir)?;
+    }
+    DirLock::acquire_without_writing(dir)
+}
+
+/// Builds the data directory of a new cluster inside `options.dir`, which the caller has locked.
+/// All `sources` are merged into the meta group, the only Raft group of a new cluster, which gets
+/// the Raft configuration `conf`. The new directory replaces the old one at the next start, or by
+/// `complete_dir_swap`. Returns the path at which the old data will be kept. Blocks.
+///
+/// The first source must supply the meta group's own rows. The first source of each group decides
+/// the transactions that this group coordinates. New revisions will exceed `last_revision`. The
+/// `node_id` and `bootstrap_id` of `options` are ignored.
 ///
 /// @throws ERAFT_CONFIG, ERAFT_DATA_DAMAGED, ERAFT_CANNOT_APPLY, ERAFT_IO, ERAFT_DISK_FULL; nothing
 ///   is changed then
 pub fn recover_data_dir(
-    engine: &Engine,
+    sources: &[RecoverySource],
+    last_revision: u64,
     conf: Vec<u8>,
     options: Options,
 ) -> Result<PathBuf, EngineError> {
-    engine.with_core(|core| {
-        if core.options.memory_disk.is_some() {
-            return Err(EngineError::bad_request(
-                "an in-memory disk cannot be recovered",
-            ));
-        }
-        recover(core, conf, options)
-    })?
-}
-
-/// The survivor's data for one shard.
-struct SurvivingShard {
-    group: u32,
-    key_range: KeyRange,
-}
-
-/// `core` is the open data directory of the surviving node.
-fn recover(core: &Core, conf: Vec<u8>, options: Options) -> Result<PathBuf, EngineError> {
-    let identity = *core.identity.lock();
-    let old_data_dir = core.dir.path().join(dir_swap::OLD_DATA_DIR);
+    let (fs, dir) = (&RealFileSystem, &options.dir.clone());
+    dir_swap::complete_dir_swap(fs, dir)?;
+    let identity = require_identity(fs, dir)?;
+    let old_data_dir = dir.join(dir_swap::OLD_DATA_DIR);
     // Detect a repeated recovery. A directory that an earlier recovery built has the old data
     // set aside, and is `uninitialized` until its node first votes.
-    if identity.uninitialized && exists(core.dir.fs(), &old_data_dir)? {
+    if identity.uninitialized && identity.origin_id.is_some() && exists(fs, &old_data_dir)? {
         return Ok(old_data_dir); // nothing left to do
     }
-    let groups = core.store.get().groups();
-    // The new cluster continues from the highest index, term and revision of any shard.
-    let applied = groups.iter().map(|group| core.store.get().applied(*group));
-    let applied = applied
-        .reduce(AppliedPosition::max_with)
-        .unwrap_or_default();
-    check_restorable(applied, &conf, core.dir.path())?;
+    let floor = AppliedPosition {
+        revision: last_revision,
+        ..AppliedPosition::default()
+    };
+    check_restorable(floor, &conf, dir)?;
     let (node_id, bootstrap_id) = (identity.node_id, identity.configured_bootstrap_id());
     let options = Options {
-        dir: dir_swap::prepare(core.dir.fs(), core.dir.path())?,
+        dir: dir_swap::prepare(fs, dir)?,
         node_id: Some(node_id),
         bootstrap_id: Some(bootstrap_id),
         ..options
@@ -90,76 +104,63 @@ fn recover(core: &Core, conf: Vec<u8>, options: Options) -> Result<PathBuf, Engi
     // that half unchanged.
     origin_id[..8].fill(0);
     create_cluster_dir(options, node_id, bootstrap_id, origin_id, |store| {
-        let merged = store.create_staged_state();
-        for shard in &shards(core) {
-            recover_shard(core, store, &merged, shard)?;
-        }
-        store.merge_shards(META_GROUP, &merged, Deadlines::Absolute)?;
-        Ok(conf)
+        merge_sources(store, sources, floor).map(|()| conf)
     })
-    .inspect_err(|_| dir_swap::abort(core.dir.path()))?;
-    dir_swap::commit(core.dir.fs(), core.dir.path())?;
+    .inspect_err(|_| dir_swap::abort(dir))?;
+    dir_swap::commit(fs, dir)?;
     Ok(old_data_dir)
 }
 
-/// Lists the shards in key order. Two shards have the same start key if the older one (the
-/// lower group id) has not applied the split that handed its keys to the newer one. The older
-/// one comes first, so that the newer one overwrites its data.
-fn shards(core: &Core) -> Vec<SurvivingShard> {
-    let mut groups = core.store.get().groups();
-    if !groups.contains(&META_GROUP) {
-        groups.push(META_GROUP); // its data may be entirely in the log
+/// Loads each source into `store` as a temporary group, and merges these groups. The result
+/// continues from `floor`, or from the highest index, term and revision of any source.
+fn merge_sources(
+    store: &Store,
+    sources: &[RecoverySource],
+    floor: AppliedPosition,
+) -> Result<(), EngineError> {
+    let merged = store.create_staged_state();
+    for (group, source) in in_replay_order(sources) {
+        let Some(export) = source.replay_and_export()? else {
+            continue; // the meta group's first entry is a split, so it has handed over no data
+        };
+        let applied = export.applied().max_with(floor);
+        let staged = store.stage_shard_for_merge(&merged, &source.key_range, group == META_GROUP);
+        copy_rows(export, store, &staged)?;
+        store.install_state(group, &staged, source.key_range.clone(), applied, None)?;
     }
-    let shard_of = |group| {
-        let (key_range, _) = core
-            .store
-            .get()
-            .key_range_and_size(group)
-            .unwrap_or_default();
-        SurvivingShard { group, key_range }
-    };
-    let mut shards: Vec<_> = groups.into_iter().map(shard_of).collect();
-    shards.sort_by(|a, b| (&a.key_range.start, a.group).cmp(&(&b.key_range.start, b.group)));
-    shards
+    Ok(store.merge_shards(META_GROUP, &merged, Deadlines::Absolute)?)
 }
 
-/// Copies the shard into the new directory's `store` under the same group id, and replays the rest
-/// of its log. Splits in the log may create further groups in `store`. The keys of all these groups
-/// go into `merged`.
-fn recover_shard(
-    core: &Core,
-    store: &Store,
-    merged: &StagedState,
-    shard: &SurvivingShard,
-) -> Result<(), EngineError> {
-    // `staged` shares the keyspace of `merged`, so client keys that are written to it also belong
-    // to `merged`. Only the meta group's own rows, such as the user accounts, are kept.
-    let staged =
-        store.stage_shard_for_merge(merged, &shard.key_range, shard.group == META_GROUP)?;
-    copy_applied_state(core, store, shard.group, &staged)?;
-    // If the entries between the state and the start of a damaged log are gone, the later ones
-    // cannot be replayed. `findSurvivingShards` has reported this to the operator.
-    if store.applied(shard.group).index < core.wal.compacted_index(shard.group) {
-        return Ok(());
+/// Sorts the sources by index, because a replica cannot return to an earlier state, and gives each
+/// a distinct group id. The first source of a group keeps that group's id, by which the locks of
+/// transactions name their coordinator. The others get ids that no cluster reaches.
+fn in_replay_order(sources: &[RecoverySource]) -> Vec<(u32, &RecoverySource)> {
+    let mut seen = BTreeSet::new();
+    let mut numbered = Vec::new();
+    for (source, unused_id) in sources.iter().zip((0..u32::MAX).rev()) {
+        let is_first = seen.insert(source.group);
+        numbered.push((if is_first { source.group } else { unused_id }, source));
     }
-    let group = core.groups.get_or_create(shard.group);
-    let last_index = group.durable_index(core.wal.durable_seq());
-    replay(&core.wal, store, shard.group, last_index)
+    numbered.sort_by_key(|(_, source)| source.index);
+    numbered
 }
 
-/// Copies the group's applied state into `store`.
-fn copy_applied_state(
-    core: &Core,
-    store: &Store,
-    group: u32,
-    staged: &StagedState,
-) -> Result<(), EngineError> {
-    let activate =
-        |key_range, applied| Ok(store.install_state(group, staged, key_range, applied, None)?);
-    let Some(mut export) = core.store.get().export(group) else {
-        let (key_range, applied) = (KeyRange::default(), AppliedPosition::default());
-        return activate(key_range, applied); // all data is in the log
-    };
+impl RecoverySource {
+    /// Returns `None` if the state at `index` is empty.
+    fn replay_and_export(&self) -> Result<Option<Export>, EngineError> {
+        self.engine.with_core(|core| {
+            let store = core.store.get();
+            replay(&core.wal, &store, self.group, self.index)?;
+            let export = store.export(self.group);
+            Ok(export.map(|export| match self.key_range.system {
+                true => export.without_keys(),
+                false => export.without_change_log().within(&self.key_range),
+            }))
+        })?
+    }
+}
+
+fn copy_rows(mut export: Export, store: &Store, staged: &StagedState) -> Result<(), EngineError> {
     let mut is_done = false;
     while !is_done {
         let (mut rows, mut bytes) = (Vec::new(), 0);
@@ -172,5 +173,5 @@ fn copy_applied_state(
         let mut rows = rows.iter().map(|(key, value)| (&key[..], &value[..]));
         store.add_rows(staged, &mut rows)?;
     }
-    activate(export.key_range().clone(), export.applied())
+    Ok(())
 }

@@ -762,16 +762,13 @@ impl Store {
     /// sessions and other per-group rows of any other shard go into a scratch keyspace, which the
     /// merged group does not use.
     ///
-    /// Load a parent shard before the children that were split off from it. If the parent's state
-    /// predates the split, it has stale copies of a child's keys. Staging the child deletes them,
-    /// along with all other rows in `key_range`.
+    /// The key ranges of the shards must be disjoint.
     pub fn stage_shard_for_merge(
         &self,
         merged: &StagedState,
         key_range: &KeyRange,
         is_meta_group: bool,
-    ) -> Result<StagedState, StoreError> {
-        let _writer = self.writer.lock();
+    ) -> StagedState {
         let group_keyspace = match is_meta_group {
             true => merged.group_keyspace.clone(),
             false => self.published.lock().keyspaces.allocate(),
@@ -782,15 +779,10 @@ impl Store {
             true => self.published.lock().keyspaces.allocate(),
             false => merged.data_keyspace.clone(),
         };
-        for (from, end) in client_row_ranges(data_keyspace.id(), key_range) {
-            if self.database.has_rows((from.clone(), end.clone()))? {
-                self.database.delete_rows(&from, &end)?;
-            }
-        }
-        Ok(StagedState {
+        StagedState {
             data_keyspace,
             group_keyspace,
-        })
+        }
     }
 
     /// Makes `merged` the state of `group`, which then serves all keys, and deletes the state of

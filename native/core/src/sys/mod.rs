@@ -33,4 +33,5 @@ pub(crate) use permissions::{
 pub use prng::Prng;
 pub use quota::Quota;
 pub use real::RealFileSystem;
+pub(crate) use real::lock_without_writing;
 pub(crate) use space::Space;

@@ -108,12 +108,8 @@ impl FileSystem for RealFileSystem {
     }
 
     fn lock(&self, path: &Path, text: &str) -> io::Result<Box<dyn Lock>> {
-        let mut file = open_file(path, libc::O_RDWR | libc::O_CREAT | libc::O_NOFOLLOW)?;
-        // SAFETY: `file` keeps the descriptor open during the call, and `flock` accesses no process
-        // memory.
-        if unsafe { libc::flock(file.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) } != 0 {
-            return Err(io::Error::last_os_error());
-        }
+        let flock = Flock::acquire(open_file(path, LOCK_FILE_FLAGS)?)?;
+        let mut file = &flock.0;
         // A holder that did not release the lock has left its text in the file.
         let was_abandoned = file
             .metadata()
@@ -125,7 +121,7 @@ impl FileSystem for RealFileSystem {
             let _ = file.set_len(text.len() as u64);
         }
         Ok(Box::new(RealLock {
-            file,
+            flock,
             was_abandoned,
         }))
     }
@@ -134,9 +130,46 @@ impl FileSystem for RealFileSystem {
 /// The contents of a released lock file. An empty file would lose its disk block.
 const RELEASED_TEXT: &[u8] = b"\n";
 
-/// An `flock` lock. It is released on drop or when the process exits.
+const LOCK_FILE_FLAGS: c_int = libc::O_RDWR | libc::O_CREAT | libc::O_NOFOLLOW;
+
+/// Takes the same lock as `FileSystem::lock`, but writes nothing into the file. It also works on a
+/// file system that is mounted read-only.
+pub(crate) fn lock_without_writing(path: &Path) -> io::Result<Box<dyn Lock>> {
+    // NFS grants an exclusive lock only on a file that is open for writing.
+    let file = open_file(path, LOCK_FILE_FLAGS)
+        .or_else(|error| open_file(path, libc::O_RDONLY | libc::O_NOFOLLOW).or(Err(error)))?;
+    Ok(Box::new(Flock::acquire(file)?))
+}
+
+/// An exclusive `flock` lock. It is released on drop or when the process exits.
+struct Flock(fs::File);
+
+impl Flock {
+    fn acquire(file: fs::File) -> io::Result<Flock> {
+        // SAFETY: `file` keeps the descriptor open during the call, and `flock` accesses no process
+        // memory.
+        match unsafe { libc::flock(file.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) } {
+            0 => Ok(Flock(file)),
+            _ => Err(io::Error::last_os_error()),
+        }
+    }
+}
+
+impl Lock for Flock {}
+
+impl Drop for Flock {
+    /// Unlocks explicitly. Closing the file is not enough, because a child forked by another thread
+    /// shares the open file until it calls exec.
+    fn drop(&mut self) {
+        // SAFETY: `self.0` keeps the descriptor open during the call, and `flock` accesses no
+        // process memory.
+        unsafe { libc::flock(self.0.as_raw_fd(), libc::LOCK_UN) };
+    }
+}
+
+/// A lock whose file names its holder until it is released.
 struct RealLock {
-    file: fs::File,
+    flock: Flock,
     was_abandoned: bool,
 }
 
@@ -147,14 +180,9 @@ impl Lock for RealLock {
 }
 
 impl Drop for RealLock {
-    /// Unlocks explicitly. Closing the file is not enough, because a child forked by another thread
-    /// shares the open file until it calls exec.
     fn drop(&mut self) {
-        let _ = self.file.write_all_at(RELEASED_TEXT, 0);
-        let _ = self.file.set_len(RELEASED_TEXT.len() as u64);
-        // SAFETY: `self.file` keeps the descriptor open during the call, and `flock` accesses no
-        // process memory.
-        unsafe { libc::flock(self.file.as_raw_fd(), libc::LOCK_UN) };
+        let _ = self.flock.0.write_all_at(RELEASED_TEXT, 0);
+        let _ = self.flock.0.set_len(RELEASED_TEXT.len() as u64);
     }
 }
 

@@ -1,10 +1,13 @@
 //! Tests merging several shards into one, when a backup is restored and in unsafe recovery.
 
+use eraft_core::command::{flag, kind};
 use eraft_core::engine::{BackupDefect, Cause, ErrorCode};
+use eraft_core::store::KeyRange;
 
-use crate::support::batches::{Batch, GROUP, LogBuilder, START_TIME};
+use crate::support::batches::{Batch, Command, GROUP, LogBuilder, START_TIME};
 use crate::support::data_dirs::DataDir;
 use crate::support::engines::{assert_error, error_code};
+use crate::support::shards::ShardedStore;
 use crate::support::snapshot_files::parse_snapshot;
 use crate::support::test_engine::{TestEngine, log_builder_for_group, put, split_entry};
 
@@ -216,9 +219,22 @@ fn unsafe_recovery_merges_all_shards_including_unapplied_entries() {
     }
 }
 
+fn key_range(start: &str, end: &str) -> KeyRange {
+    KeyRange {
+        start: start.into(),
+        end: end.into(),
+        system: false,
+    }
+}
+
 #[test]
-fn a_parent_that_missed_a_split_does_not_resurrect_keys_of_the_child() {
-    let first_entry = [put("a", "1"), put("m", "old"), put("n", "old")];
+fn a_parent_that_missed_splits_supplies_only_the_keys_that_are_taken_from_it() {
+    let first_entry = [
+        put("a", "1"),
+        put("m", "old"),
+        put("n", "old"),
+        put("x", "old"),
+    ];
     let mut lagging_node = new_surviving_node();
     lagging_node.append_and_apply(&first_entry);
 
@@ -226,17 +242,81 @@ fn a_parent_that_missed_a_split_does_not_resurrect_keys_of_the_child() {
     let mut parent = log_builder_for_group(GROUP);
     leader.append_durably_for_group(&mut parent, &first_entry);
     let mut child = split_and_apply(&leader, &mut parent, "m");
-    append_and_apply(
-        &leader,
-        &mut child,
-        [Batch::new().delete(b"m"), put("n", "new")],
-    );
+    split_and_apply(&leader, &mut child, "p");
+    leader.append_durably_for_group(&mut child, [Batch::new().delete(b"m"), put("n", "new")]);
 
-    // The lagging node gets the child shard, while its parent shard still has the old "m" and "n".
-    lagging_node.receive_and_install(&leader.export_snapshot_for_group(child.group));
+    let copy = lagging_node.open_copy();
+    let sources = [
+        copy.source_of_meta_rows(/* index */ 1),
+        leader.source(child.group, child.index, key_range("m", "p")),
+        copy.source(GROUP, /* index */ 1, key_range("", "m")),
+        copy.source(GROUP, /* index */ 1, key_range("p", "")),
+    ];
+    lagging_node.recover_from(&sources).unwrap();
     assert_eq!(
-        contents_after_unsafe_recovery(lagging_node),
-        ["a=1", "n=new"]
+        merged_contents(&lagging_node.restart()),
+        ["a=1", "n=new", "x=old"]
+    );
+}
+
+/// The coordinator has committed a transaction on "a" and "c", of which the participant has only
+/// the lock. The participant's replica supplies "a", and a newer shard supplies "c".
+#[test]
+fn a_transaction_is_finished_across_directories_but_only_on_the_keys_taken_from_the_participant() {
+    const COORDINATOR: u32 = 2;
+    const NEWER_SHARD: u32 = 3;
+    let first_entry = Batch::new().put(b"a", b"old").put(b"c", b"old");
+    // Each key is preceded by "include the value in the read set" and its length.
+    let prepare = Command::new(kind::PREPARE)
+        .key(b"a")
+        .value(b"\x01\x01\0a\x01\x01\0c");
+    let prepare = Batch::new().command(prepare.operand(COORDINATOR.into()));
+    let mut model = ShardedStore::new();
+    model.apply(GROUP, first_entry.clone());
+    model.split(GROUP, COORDINATOR, b"m");
+    let read_set = model.apply(GROUP, prepare.clone()).results.remove(0).output;
+
+    let [participant_node, other_node] = [new_surviving_node(), TestEngine::in_memory()];
+    let [(mut participant, _), (mut parent, mut coordinator)] = [&participant_node, &other_node]
+        .map(|node| {
+            let mut log = log_builder_for_group(GROUP);
+            node.append_durably_for_group(&mut log, first_entry.clone());
+            let child = split_and_apply(node, &mut log, "m");
+            (log, child)
+        });
+    participant_node.append_durably_for_group(&mut participant, prepare);
+    let mut writes = Batch::new().put(b"a", b"written").put(b"c", b"written");
+    for header in &mut writes.headers {
+        header.set_flags(flag::CROSS_SHARD);
+    }
+    let import = Command::new(kind::IMPORT)
+        .value(&read_set)
+        .operand(/* term */ 1);
+    // The first command raises the coordinator's revision above that of the lock.
+    other_node.append_durably_for_group(
+        &mut coordinator,
+        [put("x", "1"), Batch::new().command(import), writes],
+    );
+    let split = split_entry(&mut parent, "b", NEWER_SHARD);
+    other_node.wait_until_durable(other_node.submit_encoded(&split).unwrap());
+    other_node.apply_whole_log_for_group(&parent);
+    let mut newer = LogBuilder {
+        group: NEWER_SHARD,
+        ..parent
+    };
+    other_node.append_durably_for_group(&mut newer, put("c", "newer"));
+
+    let copy = participant_node.open_copy();
+    let sources = [
+        copy.source_of_meta_rows(participant.index),
+        other_node.source(NEWER_SHARD, newer.index, key_range("b", "m")),
+        other_node.source(COORDINATOR, coordinator.index, key_range("m", "")),
+        copy.source(GROUP, participant.index, key_range("", "b")),
+    ];
+    participant_node.recover_from(&sources).unwrap();
+    assert_eq!(
+        merged_contents(&participant_node.restart()),
+        ["a=written", "c=newer", "x=1"]
     );
 }
 

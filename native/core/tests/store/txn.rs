@@ -282,8 +282,8 @@ fn merging_shards_keeps_unresolved_transaction_writes() {
     assert_eq!(merged.value(PARTICIPANT, b"a").unwrap(), b"2");
 }
 
-/// A backup may copy each shard from a different node. Here the participant comes from a node that
-/// has not applied the split, and so still has an old, locked copy of the child's key "c".
+/// An unsafe recovery may take each shard from a different node. Here the participant comes from a
+/// node that has not applied the split, and so still has a lock on the child's key "c".
 #[test]
 fn merging_a_lagging_shard_does_not_overwrite_keys_of_its_split_child() {
     let start_transaction = |shards: &mut ShardedStore| {

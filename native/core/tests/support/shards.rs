@@ -103,15 +103,24 @@ impl ShardedStore {
         let store = merged.store();
         // A staged state is a set of RocksDB rows that readers cannot see until it is installed.
         let merged_state = store.create_staged_state();
-        for &(group, source) in sources {
-            let mut export = source.store().export(group).unwrap();
-            let (range, position) = (export.key_range().clone(), export.applied());
+        for (i, &(group, source)) in sources.iter().enumerate() {
+            let export = source.store().export(group).unwrap();
+            let (mut range, position) = (export.key_range().clone(), export.applied());
+            // As in an unsafe recovery, a shard that has missed a split supplies only its own keys.
+            if let Some((next_group, next)) = sources.get(i + 1) {
+                range.end = next
+                    .store()
+                    .key_range_and_size(*next_group)
+                    .unwrap()
+                    .0
+                    .start;
+            }
+            let mut export = export.within(&range);
             let remains_after_merge = group == GROUP;
             // Copies the source into a temporary group. The client keys that are added to
             // `shard_state` also appear in `merged_state`, because the two share a key prefix.
-            let shard_state = store
-                .stage_shard_for_merge(&merged_state, &range, remains_after_merge)
-                .unwrap();
+            let shard_state =
+                store.stage_shard_for_merge(&merged_state, &range, remains_after_merge);
             store
                 .stage_rows(&shard_state, &collect_rows(&mut export))
                 .unwrap();

@@ -2,10 +2,14 @@
 //! the restore of a backup, which has the format of a snapshot file.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use eraft_core::engine::{BackupChain, EngineError, Locks, recover_data_dir, restore_data_dir};
+use eraft_core::engine::{
+    BackupChain, EngineError, Locks, META_GROUP, RecoverySource, recover_data_dir,
+    restore_data_dir, surviving_states,
+};
 use eraft_core::snapshot::{Header, Reader, SnapshotError, Summary};
-use eraft_core::store::Deadlines;
+use eraft_core::store::{Deadlines, KeyRange};
 use eraft_core::sys::{self, FileSystem, MemoryFileSystem};
 
 use super::data_dirs::DataDir;
@@ -53,11 +57,62 @@ impl DataDir {
 impl TestEngine {
     /// Builds the data directory of a new cluster from this node's data. The new directory replaces
     /// the old one at the next start. Returns the path at which the old data will be kept.
+    ///
+    /// No two replicas may have the same keys.
     pub fn recover_unsafely(&self) -> Result<PathBuf, EngineError> {
+        let copy = self.open_copy();
+        let mut sources = vec![];
+        for state in surviving_states(copy.engine())? {
+            let (group, index) = (state.group, state.index);
+            if group == META_GROUP {
+                sources.push(copy.source_of_meta_rows(index));
+            }
+            let ranges = [(index, state.key_range)]
+                .into_iter()
+                .chain(state.split_off);
+            let ranges = ranges.filter(|(_, key_range)| !key_range.system);
+            sources.extend(ranges.map(|(index, key_range)| copy.source(group, index, key_range)));
+        }
+        self.recover_from(&sources)
+    }
+
+    /// Like `recover_unsafely`, with the given data.
+    pub fn recover_from(&self, sources: &[RecoverySource]) -> Result<PathBuf, EngineError> {
         // With the old seed, the new directory would repeat the old one's random ids.
         let different_seed = 9;
         let options = self.dir.with_random_seed(different_seed).options;
-        recover_data_dir(self.engine(), NEW_RAFT_CONF.to_vec(), options)
+        recover_data_dir(
+            sources,
+            /* last_revision */ 0,
+            NEW_RAFT_CONF.to_vec(),
+            options,
+        )
+    }
+
+    pub fn source(&self, group: u32, index: u64, key_range: KeyRange) -> RecoverySource {
+        RecoverySource {
+            engine: self.engine().clone(),
+            group,
+            index,
+            key_range,
+        }
+    }
+
+    pub fn source_of_meta_rows(&self, index: u64) -> RecoverySource {
+        let system_keys = KeyRange {
+            system: true,
+            ..KeyRange::default()
+        };
+        self.source(META_GROUP, index, system_keys)
+    }
+
+    /// Opens a copy of the files, which lacks what the store has not flushed.
+    pub fn open_copy(&self) -> TestEngine {
+        let copy = DataDir::on_real_disk();
+        let mut command = Command::new("cp");
+        command.arg("-R").args([self.dir.path(), copy.path()]);
+        assert!(command.status().unwrap().success());
+        copy.open()
     }
 }
 

@@ -2,10 +2,14 @@
 //! scrub. The receiver of a snapshot passes the rows to `Store::add_rows`.
 
 use crate::store::db::keys::{
-    CHANGE_LOG_HEAD_TAG, KEYSPACE_ID_BYTES, RowRange, change_log_page_range, tagged_row_range,
+    CHANGE_LOG_HEAD_TAG, KEYSPACE_ID_BYTES, RowRange, change_log_page_range, client_row_ranges,
+    tagged_row_range,
 };
 use crate::store::read::read_snapshot::ReadSnapshot;
 use crate::store::{AppliedPosition, KeyRange, StoreError};
+
+/// The rows of the keys are exported last, in this many ranges: data, timers and pages.
+const KEY_ROW_RANGES: usize = 3;
 
 /// A resumable iterator over a group's rows at one point in time. Like any `ReadSnapshot`, it keeps
 /// the database open and prevents overwritten rows from being reclaimed.
@@ -35,6 +39,20 @@ impl Export {
         // The head and the pages are the last of the group's rows.
         let (head, _) = tagged_row_range(descriptor.group_keyspace.id(), CHANGE_LOG_HEAD_TAG);
         self.remaining_ranges = vec![collection_pages, timers, data_rows, (group_start, head)];
+        self
+    }
+
+    /// Leaves out the keys that are not in `key_range`, with their timers and pages.
+    pub fn within(mut self, key_range: &KeyRange) -> Export {
+        let keyspace = self.snapshot.descriptor().data_keyspace.id();
+        let ranges = client_row_ranges(keyspace, key_range).into_iter().rev();
+        self.remaining_ranges.splice(..KEY_ROW_RANGES, ranges);
+        self
+    }
+
+    /// Leaves out all keys, so that only the group's own rows remain.
+    pub fn without_keys(mut self) -> Export {
+        self.remaining_ranges.drain(..KEY_ROW_RANGES);
         self
     }
 

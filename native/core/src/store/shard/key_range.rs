@@ -72,7 +72,7 @@ impl KeyRange {
     /// A new cluster has one group for both client keys and system keys. Its first split, marked by
     /// an empty `key`, separates the two: the child gets all client keys, and the parent keeps the
     /// system keys.
-    pub(in crate::store) fn split(&self, key: &[u8]) -> Option<(KeyRange, KeyRange)> {
+    pub(crate) fn split(&self, key: &[u8]) -> Option<(KeyRange, KeyRange)> {
         if key.is_empty() {
             let parent = KeyRange {
                 system: true,

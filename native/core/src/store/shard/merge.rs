@@ -20,7 +20,7 @@ use crate::store::db::value::StoredValue;
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::expiry::clock::Expiry;
 use crate::store::txn::participant::resolve_txn_locks_offline;
-use crate::store::{AppliedPosition, KeyRange, ReadSnapshot, StagedState, StoreError};
+use crate::store::{AppliedPosition, ReadSnapshot, StagedState, StoreError};
 
 /// What a merge preserves of each key's TTL. Distributed locks always keep their remaining time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,13 +81,12 @@ impl MergedClocks {
 
 /// Each shard measures expiry by its own clocks, and the merged group continues from the latest
 /// of them. This moves the expiry times of a shard's keys and distributed locks (`apply/locks.rs`)
-/// to the merged clocks. Only keys for which `owns_key` is true are changed.
+/// to the merged clocks.
 fn rebase_expiry_times(
     database: &Database,
     snapshot: &ReadSnapshot,
     ttl_shift_ms: u64,
     lock_shift_ms: u64,
-    owns_key: impl Fn(&[u8]) -> bool,
 ) -> Result<(), StoreError> {
     if ttl_shift_ms == 0 && lock_shift_ms == 0 {
         return Ok(());
@@ -101,7 +100,7 @@ fn rebase_expiry_times(
         let key = &key[PREFIX_BYTES..];
         // Only the value's expiry time is shifted. The timer row is left unchanged, because a timer
         // that fires early is rescheduled.
-        if let Some(row) = snapshot.get(&prefix, key)?.filter(|_| owns_key(key)) {
+        if let Some(row) = snapshot.get(&prefix, key)? {
             let stored = StoredValue::parse(&row)?;
             let expiry = match stored.expiry {
                 expiry if snapshot.applied().clock().has_passed(expiry) => expiry,
@@ -138,19 +137,6 @@ fn rebase_idempotency_keys(
     database.write_rows(&mut batch)
 }
 
-/// Returns the shards ordered by start key, and then by group id. A split gives the upper keys
-/// to the new shard, so this puts each shard before those that were split off from it.
-fn shards_in_order(published: &PublishedGroups) -> Vec<(u32, KeyRange)> {
-    let with_range = |group| Some((group, published.descriptor(group)?.key_range.clone()));
-    let mut shards: Vec<_> = published
-        .groups()
-        .into_iter()
-        .filter_map(with_range)
-        .collect();
-    shards.sort_by_key(|(group, key_range)| (key_range.start.clone(), *group));
-    shards
-}
-
 /// Deletes the client sessions of `merged`, and their stored results.
 ///
 /// SAFETY: a write that is in the merged data is not applied again.
@@ -179,27 +165,14 @@ pub(in crate::store) fn merge_rows(
 ) -> Result<AppliedPosition, StoreError> {
     let groups = published.groups();
     let clocks = MergedClocks::new(published, has_ttls, deadlines);
-    let shards = shards_in_order(published);
-    for (index, (shard, key_range)) in shards.iter().enumerate() {
-        // The loaded state of a shard may predate one of its splits. Its range then still
-        // includes keys that belong to a *descendant*, a shard that was split off from it. Its
-        // transaction locks and expiry timers must not affect those keys.
-        let descendants = shards[index + 1..].iter().map(|(_, descendant)| descendant);
-        let descendants: Vec<_> = descendants
-            .filter(|descendant| key_range.contains(&descendant.start))
-            .collect();
-        let owns_key = |key: &[u8]| {
-            !descendants
-                .iter()
-                .any(|descendant| descendant.contains_client_key(key))
-        };
+    for shard in &groups {
         // Finish the cross-shard transactions that have locked this shard's keys.
-        resolve_txn_locks_offline(database, published, *shard, owns_key)?;
+        resolve_txn_locks_offline(database, published, *shard)?;
         let position = published.applied(*shard);
         let ttl_shift_ms = clocks.ttl_shift_ms(position);
         let lock_shift_ms = clocks.applied.time - position.time;
         let snapshot = published.snapshot(*shard)?;
-        rebase_expiry_times(database, &snapshot, ttl_shift_ms, lock_shift_ms, owns_key)?;
+        rebase_expiry_times(database, &snapshot, ttl_shift_ms, lock_shift_ms)?;
         rebase_idempotency_keys(database, &snapshot, ttl_shift_ms)?;
     }
     if groups.len() > 1 {

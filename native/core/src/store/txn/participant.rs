@@ -266,15 +266,15 @@ pub(super) fn write_item(data: &mut StagedData<'_>, item: TxnItem<'_>) {
 
 /// Finishes the transactions that have locked this group's keys, directly and without the Raft
 /// log. Used while the shards of an offline store are merged (see `merge.rs`). Applies the
-/// coordinators' write sets to the keys for which `owns_key` is true, and deletes the group's
-/// lock rows.
+/// coordinators' write sets to the keys in the group's range, and deletes its lock rows. A lock has
+/// further keys if an unsafe recovery takes only a part of a replica's range.
 pub(in crate::store) fn resolve_txn_locks_offline(
     database: &Database,
     published: &PublishedGroups,
     group: u32,
-    owns_key: impl Fn(&[u8]) -> bool,
 ) -> Result<(), StoreError> {
     let descriptor = published.descriptor(group).ok_or(StoreError::WrongShard)?;
+    let owns_key = |key: &[u8]| descriptor.key_range.contains_client_key(key);
     let mut rows = PendingRows::new();
     for (lock_id, prepared_lock) in &descriptor.txn_locks.prepared {
         let coordinator_locks = published.txn_locks(lock_id.coordinator());

@@ -1,0 +1,191 @@
+// Chooses the replica from which an unsafe recovery (recovery.ts) takes each key range, and the meta group.
+
+import { ALL_KEYS, hasKeys, intersect, type KeyRange, overlaps, rangeAfterShard } from '../base/key-range.js';
+import { replicaOnNode } from '../multiraft/shards/shard-members.js';
+import { META_GROUP } from '../proto/frame.js';
+import { type GroupConf, isDiverged } from '../proto/group-conf.js';
+import type { SurvivingState } from '../storage/index.js';
+import { comparePositions, lacksCommitted, type SurvivingLog } from './surviving-log.js';
+
+/** A replica in a surviving data directory. */
+export interface SurvivingReplica {
+  readonly group: number;
+  readonly dir: string;
+  readonly nodeId: number;
+  readonly directoryId: string;
+  readonly log: SurvivingLog;
+  /** Absent if the replica is empty, or if its state was discarded or cannot be read. */
+  readonly state: SurvivingState | undefined;
+  /** Why the log may lack entries that the replica has acknowledged, if it may. */
+  readonly logDamage: string | undefined;
+  /** True if a leader has contradicted the replica's committed entries. */
+  readonly hasConflict: boolean;
+}
+
+/**
+ * The evidence that the cluster had newer data than a source:
+ *
+ * - `behind`: another log of the group has further entries.
+ * - `split`: the keys belong to a newer shard, or the replica has missed a split.
+ * - `removed`: the group or the cluster has continued without the replica.
+ */
+export type Outdated = 'behind' | 'split' | 'removed';
+
+/** A replica that has state. */
+export interface SourceReplica {
+  readonly replica: SurvivingReplica;
+  readonly state: SurvivingState;
+  readonly isDiverged: boolean;
+  readonly outdated: Outdated | undefined;
+}
+
+interface Candidate extends SourceReplica {
+  /** True if the state includes every entry that any replica of the group knows to be committed. */
+  readonly hasAllCommitted: boolean;
+}
+
+export interface RangeSource extends SourceReplica {
+  readonly keys: KeyRange;
+  /** The log index up to which the replica's entries are applied to these keys. */
+  readonly index: number;
+}
+
+export interface Sources {
+  /** Absent if no replica of the meta group has state. */
+  readonly meta: SourceReplica | undefined;
+  /** Disjoint. The first range of each group is from its best replica, and includes that replica's whole log. */
+  readonly ranges: readonly RangeSource[];
+  /** The keys that no replica has, in key order. */
+  readonly missing: readonly KeyRange[];
+}
+
+// SAFETY: a recovery does not prefer older data to newer data that is intact.
+// Claim:   each key comes from the latest of its shards that any replica has, and there from the most up-to-date replica
+//          that has the key and has not diverged. No other replica contributes to that key, so a deletion is kept.
+// Why:     two groups have a key in common only if one descends from the other, which starts from its ancestor's
+//          state. Keys that a split in a log hands over rank as the parent's. That split may never have been committed,
+//          and the parent knows nothing of the child's writes.
+// Assumes: a child's id exceeds its parent's (ts/placement/requests.ts); all replicas are of one history.
+// Tested:  test/unit/embed/recovery-sources.test.ts
+export function chooseSources(replicas: readonly SurvivingReplica[]): Sources {
+  const ranked = rankSources(replicas);
+  const ranges: RangeSource[] = [];
+  let missing = [ALL_KEYS];
+  for (const offer of ranked.flatMap(rangesOf)) {
+    const taken = missing.map((gap) => intersect(gap, offer.keys)).filter(hasKeys);
+    ranges.push(...taken.map((keys) => ({ ...offer, keys })));
+    missing = missing.flatMap((gap) => subtract(gap, offer.keys));
+  }
+  return { meta: ranked.find(({ replica }) => replica.group === META_GROUP), ranges, missing };
+}
+
+/** Returns the replicas that have state: descendants before their ancestors, and the best of each group first. */
+function rankSources(replicas: readonly SurvivingReplica[]): SourceReplica[] {
+  const members = latestMetaConf(replicas)?.members;
+  return [...byGroup(replicas)]
+    .sort(([a], [b]) => b - a)
+    .flatMap(([, group]) => group.flatMap((replica) => assess(replica, group, members)).sort(compareCandidates))
+    .map((source) => (hasMissedSplit(source, replicas) ? { ...source, outdated: 'split' } : source));
+}
+
+/**
+ * Compares the replica with the others of its group. Returns nothing if it has no state.
+ *
+ * @param members - The nodes of the cluster.
+ */
+function assess(
+  replica: SurvivingReplica,
+  group: readonly SurvivingReplica[],
+  members: GroupConf['members'] | undefined,
+): Candidate[] {
+  const { log, state, nodeId } = replica;
+  if (state === undefined) return [];
+  const logs = group.map((other) => other.log);
+  const isComplete = (candidate: SurvivingLog): boolean => !logs.some((other) => lacksCommitted(candidate, other));
+  // The state is behind its own log if a damaged log does not continue it.
+  const hasAllCommitted = isComplete(log) && state.index === log.last.index;
+  const isBehind =
+    !hasAllCommitted || logs.some((other) => comparePositions(other.last, state) > 0 && isComplete(other));
+  const isRemoved = replicaOnNode(log.conf, nodeId) === 0 || hasLeft(members, replica);
+  // A replica may not have received its verdict. An older verdict may have been withdrawn after a rebuild.
+  const laterLogs = logs.filter((other) => comparePositions(other.last, log.last) >= 0);
+  const isMarked = laterLogs.some(({ conf }) => isDiverged(conf, replicaOnNode(conf, nodeId)));
+  const outdated = isRemoved ? 'removed' : isBehind ? 'behind' : undefined;
+  return [{ replica, state, isDiverged: isMarked, outdated, hasAllCommitted }];
+}
+
+/** Sorts the replicas of one group, best first. */
+function compareCandidates(a: Candidate, b: Candidate): number {
+  const needsForce = ({ outdated, replica }: Candidate): boolean =>
+    outdated !== undefined || replica.logDamage !== undefined;
+  return (
+    Number(a.isDiverged) - Number(b.isDiverged) ||
+    // A higher last term can belong to an entry that was replaced (figure 8 of the Raft paper).
+    Number(b.hasAllCommitted) - Number(a.hasAllCommitted) ||
+    comparePositions(b.state, a.state) ||
+    Number(needsForce(a)) - Number(needsForce(b))
+  );
+}
+
+function hasMissedSplit({ state: { group, keys } }: SourceReplica, replicas: readonly SurvivingReplica[]): boolean {
+  return replicas.some((other) => other.group > group && keys && other.state?.keys && overlaps(keys, other.state.keys));
+}
+
+function rangesOf(source: SourceReplica): RangeSource[] {
+  const { keys, splitOff } = source.state;
+  return [
+    ...(keys === undefined ? [] : [{ ...source, keys, index: keys.index }]),
+    ...splitOff.map((keys): RangeSource => ({ ...source, keys, index: keys.index, outdated: 'split' })),
+  ];
+}
+
+function subtract(range: KeyRange, taken: KeyRange): KeyRange[] {
+  if (!overlaps(range, taken)) return [range];
+  return [true, false].map((isBelow) => rangeAfterShard(range, taken, isBelow)).filter(hasKeys);
+}
+
+function byGroup(replicas: readonly SurvivingReplica[]): Map<number, SurvivingReplica[]> {
+  const groups = new Map<number, SurvivingReplica[]>();
+  for (const replica of replicas) groups.set(replica.group, [...(groups.get(replica.group) ?? []), replica]);
+  return groups;
+}
+
+/** Returns the cluster's latest configuration. It is in the log, so a replica without state knows it too. */
+export function latestMetaConf(replicas: readonly SurvivingReplica[]): GroupConf | undefined {
+  const logs = replicas.filter(({ group }) => group === META_GROUP).map(({ log }) => log);
+  return logs.sort((a, b) => Number(b.hasConf) - Number(a.hasConf) || comparePositions(b.last, a.last))[0]?.conf;
+}
+
+/** Returns whether the cluster has removed the node, or has given its id to another directory. */
+export function hasLeft(
+  members: GroupConf['members'] | undefined,
+  { nodeId, directoryId }: Pick<SurvivingReplica, 'nodeId' | 'directoryId'>,
+): boolean {
+  const member = members?.get(nodeId);
+  return member === undefined || (member.directoryId ?? directoryId) !== directoryId;
+}
+
+/**
+ * Returns two replicas of one group that have committed different entries. That happens if disks have lost writes, or
+ * if copies of the directories have run as a second cluster.
+ */
+export function findConflict(replicas: readonly SurvivingReplica[]): [SurvivingReplica, SurvivingReplica] | undefined {
+  for (const group of byGroup(replicas).values())
+    for (const a of group) {
+      const b = group.find((other) => contradicts(other, a));
+      if (b !== undefined) return [a, b];
+    }
+  return undefined;
+}
+
+/** Returns whether the history of `other` provably differs from what `replica` has committed. */
+function contradicts(other: SurvivingReplica, replica: SurvivingReplica): boolean {
+  const { commit, last } = replica.log;
+  if (replica.hasConflict && other.log.last.term > last.term) return true;
+  if (other.log.commit < commit) return false;
+  // Two histories can reach the same term at the same index, but their entries then differ at least in their time.
+  const [ours, theirs] = [replica, other].map(
+    ({ log, state }) => state?.checksums[commit - log.termStarts[0].index - 1],
+  );
+  return lacksCommitted(other.log, replica.log) || (ours !== undefined && theirs !== undefined && ours !== theirs);
+}
