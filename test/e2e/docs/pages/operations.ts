@@ -301,9 +301,11 @@ export const OPERATIONS_DOC_TESTS: DocTests = {
     const cluster = await OperatedCluster.deploy(sandbox);
     await cluster.workstation.run('eraft shard split m');
     await cluster.workstation.retryUntil('eraft check');
-    await cluster.stop('KILL', 2, 3);
-    await cluster.stop('TERM', 1);
-    await cluster.machine(1).run(takeSnippet('--dry-run'), /last term.*last index/s);
+    await cluster.stop('KILL', 2);
+    await cluster.stop('TERM', 1, 3);
+    await cluster.machine(3).run('cp -a /var/lib/eraft ../node-3');
+    await cluster.machine(1).run('mkdir /var/lib/survivors && mv ../node-3 /var/lib/survivors');
+    await cluster.machine(1).run(takeSnippet('--dry-run'), /survivors\/node-3.*last term.*last index/s);
     // `eraft recover` asks for confirmation, so script(1) runs it in a pseudo-terminal.
     const recoverCommand = `echo yes | SHELL=$BASH script -qec '${takeSnippet('eraft recover')}' /dev/null`;
     await cluster.machine(1).run(recoverCommand, /\/var\/lib\/eraft\/before-recovery/);
