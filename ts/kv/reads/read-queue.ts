@@ -429,7 +429,11 @@ export class ReadQueue {
   /** Fails all queued reads. */
   failAll(makeError: (inDoubt: boolean) => EraftError): void {
     const fail = (pending: PendingRequest): void => pending.fail(makeError(/* inDoubt */ false));
-    for (const round of this.#rounds) this.#deps.executor.failRound(this.#convertToRequests(round), fail);
+    for (const round of this.#rounds) {
+      this.#deps.executor.failRound(round, fail);
+      // `#convertToRequests` would look for expired keys in the store, which may no longer be readable.
+      for (const read of this.#takePlainReads(round)) fail(this.#deps.toRequest(read));
+    }
     this.#deps.revisionWaits.failAll(() => makeError(/* inDoubt */ false));
     this.#deps.leasedReads.failAll(fail);
     this.#overdue.failAll(fail);
