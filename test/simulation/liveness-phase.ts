@@ -42,6 +42,8 @@ const SERVE_MS = 3_000;
 const CATCH_UP_ENTRIES_MIN = 200;
 /** If `appendBytesMax` exceeds this, replicas must catch up within one timeout. */
 const TINY_APPEND_BYTES = 500;
+/** An append of this size holds only one or two entries of a run with large values. */
+const SMALL_APPEND_BYTES = 4_096;
 /** With tiny appends, the clients run for at least this long before a slow learner may catch up without their load. */
 const TINY_APPEND_WAIT_MS = 15_000;
 
@@ -185,9 +187,7 @@ export class LivenessPhase {
     await stepper.runUntil('a leader', () => cluster.leader() !== 0);
     await this.#awaitMembershipChangesUnderLoad();
     await stepper.runUntil('all split and move requests to finish', () => placementChanger.isIdle);
-    // With tiny appends and a single shard, the new node may catch up only after the clients have stopped.
-    if (this.#hasShards || this.#deps.options.appendBytesMax > TINY_APPEND_BYTES)
-      await stepper.runUntil('the replacement of all lost nodes', () => nodeReplacer.isDone);
+    await this.#awaitReplacementsUnderLoad();
     const succeededBefore = workloadRunner.succeeded;
     await stepper.runFor(SERVE_MS);
     if (keys.some(this.#isServed))
@@ -205,10 +205,7 @@ export class LivenessPhase {
     );
     await stepper.runUntil('the remaining membership changes to finish', () => membershipChanger.isIdle);
     if (!nodeReplacer.isDone)
-      await this.#awaitCatchUp(
-        'the replacement of all lost nodes',
-        () => this.#hasMetaGroupConverged() && nodeReplacer.isDone,
-      );
+      await this.#awaitProgress('a slow replacement', () => this.#hasMetaGroupConverged() && nodeReplacer.isDone);
     await stepper.runUntil(
       'the votes to move to healthy learners',
       () => !hasPendingVoteMove(cluster, this.#deps.options),
@@ -355,6 +352,10 @@ export class LivenessPhase {
    */
   async #awaitCatchUp(description: string, isDone: () => boolean): Promise<void> {
     if (this.#deps.options.appendBytesMax > TINY_APPEND_BYTES) await this.#deps.stepper.runUntil(description, isDone);
+    else await this.#awaitProgress(description, isDone);
+  }
+
+  async #awaitProgress(description: string, isDone: () => boolean): Promise<void> {
     while (!isDone()) {
       // A target that is set later must not count as progress.
       const targets = new Map(this.#targetIndexes);
@@ -375,6 +376,21 @@ export class LivenessPhase {
     return stepper.runUntil(
       'all membership changes and joins to finish',
       () => membershipChanger.isIdle || (cluster.time.now() > end && hasSlowLearner()),
+    );
+  }
+
+  /**
+   * With a single shard, a new node may have to receive the whole log of the run. With small appends, it can be a slow
+   * learner as above. Its replacement must then finish after the clients have stopped.
+   */
+  #awaitReplacementsUnderLoad(): Promise<void> {
+    const { cluster, stepper, nodeReplacer, options } = this.#deps;
+    const mayBeSlow = !this.#hasShards && options.appendBytesMax <= SMALL_APPEND_BYTES;
+    const end = mayBeSlow ? cluster.time.now() + TINY_APPEND_WAIT_MS : Number.POSITIVE_INFINITY;
+    const hasSlowLearner = watchForSlowLearner(cluster);
+    return stepper.runUntil(
+      'the replacement of all lost nodes',
+      () => nodeReplacer.isDone || (cluster.time.now() > end && hasSlowLearner()),
     );
   }
 

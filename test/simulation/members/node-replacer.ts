@@ -114,10 +114,11 @@ export class NodeReplacer {
     this.#send(by === undefined ? { type: 'remove', id } : { type: 'replace', id, by });
   }
 
-  /** Returns the newest learner, or else a newer node that has already become a voter. */
+  /** Returns the newest learner, or else a newer node that is already a voter. It replaces no other node. */
   #replacementFor(lostId: number, { members }: GroupConf): number | undefined {
+    const taken = [...members].flatMap(([id, { decommission }]) => (id === lostId ? [] : [decommission?.replacement]));
     const candidates = this.#deps.sim.faultBudget.intactNodes.filter(
-      ({ id, running, labels }) => members.has(id) && running && labels.vote !== 'never',
+      ({ id, running, labels }) => members.has(id) && !taken.includes(id) && running && labels.vote !== 'never',
     );
     const learner = candidates.findLast(({ id }) => members.get(id)?.role === ROLE.learner);
     return (learner ?? candidates.findLast(({ id, isJoiningNode }) => isJoiningNode && id > lostId))?.id;
