@@ -64,7 +64,7 @@ export declare class Engine {
    * `setMembershipRecord`. Throws ERAFT_DATA_MISSING if the disk has no data directory.
    */
   static readMemoryDiskMembership(name: string): Uint8Array
-  /** Returns the CRC32C of each file on an in-memory disk, by path. Omits RocksDB's files. */
+  /** Returns a checksum of each file on an in-memory disk, by path. Omits RocksDB's files. */
   static readMemoryDiskChecksums(name: string): Record<string, number>
   /** Like `crash`, for an in-memory disk that no engine has open. */
   static crashMemoryDisk(name: string, seed: number): void

@@ -137,7 +137,7 @@ impl Engine {
         Ok(Uint8Array::new(engine::memory_membership_record(&name)?))
     }
 
-    /// Returns the CRC32C of each file on an in-memory disk, by path. Omits RocksDB's files.
+    /// Returns a checksum of each file on an in-memory disk, by path. Omits RocksDB's files.
     #[napi(catch_unwind)]
     pub fn read_memory_disk_checksums(name: String) -> Result<BTreeMap<String, u32>> {
         Ok(engine::memory_file_checksums(&name)?)

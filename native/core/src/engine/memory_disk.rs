@@ -3,6 +3,7 @@
 //! whereas the type `MemoryDisk` is only its RocksDB part.
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hasher};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -111,12 +112,15 @@ pub fn memory_membership_record(name: &str) -> Result<Vec<u8>, EngineError> {
     Ok(stored.or_empty().membership_record)
 }
 
-/// Returns the CRC32C of each file outside RocksDB, by path.
+/// Returns a checksum of each file outside RocksDB, by path. It is no CRC32C, which would be the same
+/// for all files that end with their own CRC32C.
 pub fn memory_file_checksums(name: &str) -> Result<BTreeMap<String, u32>, EngineError> {
     let files = disk(name)?.files.clean_copy(); // a copy has no injected faults
     let checksum_of = |path: PathBuf| {
         let bytes = sys::read_file(&files, &path).map_err(|e| io_error(&path, &e))?;
-        Ok((path.display().to_string(), crc32c::crc32c(&bytes)))
+        let mut hasher = DefaultHasher::new();
+        hasher.write(&bytes);
+        Ok((path.display().to_string(), hasher.finish() as u32))
     };
     files.paths().into_iter().map(checksum_of).collect()
 }
