@@ -577,7 +577,7 @@ export class Simulation implements SimulationContext {
     this.workloadRunner.stopped = true;
     this.#coordination.stop();
     this.#loops.stop();
-    this.#membershipChanger.joiningNodes.cancelAll();
+    await this.#membershipChanger.joiningNodes.cancelAll();
     const closing = this.workloadRunner.close();
     for (let ms = 0; ms < 100; ms++) this.cluster.time.runTo(this.cluster.time.now() + 1);
     await runRealTurn();

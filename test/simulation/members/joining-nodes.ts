@@ -7,6 +7,8 @@ import { sendMembershipRequest } from './admin-requests.js';
 
 const RETRY_MS = 100;
 
+const cancelledError = (): EraftError => new EraftError('ERAFT_UNAVAILABLE', 'the simulator cancelled the join');
+
 /**
  * Creates simulated nodes that ask to join the running cluster, and retries each join request until it succeeds or is
  * cancelled.
@@ -51,15 +53,20 @@ export class JoiningNodes {
   }
 
   /** Aborts a node's join. The cluster may or may not have added the node. */
-  cancelJoin(
-    node: SimulatedNode,
-    reason = new EraftError('ERAFT_UNAVAILABLE', 'the simulator cancelled the join'),
-  ): void {
-    this.#pending.get(node)?.(reason);
+  cancelJoin(node: SimulatedNode, reason = cancelledError()): void {
+    if (this.#pending.has(node)) this.#sim.enqueueTask(() => this.#abort(node, reason));
   }
 
-  cancelAll(): void {
-    for (const node of [...this.#pending.keys()]) this.cancelJoin(node);
+  async cancelAll(): Promise<void> {
+    for (const node of [...this.#pending.keys()]) await this.#abort(node, cancelledError());
+  }
+
+  /** A node that repeats its join after a restart has its storage open, and must close it before time advances. */
+  async #abort(node: SimulatedNode, reason: EraftError): Promise<void> {
+    const abort = this.#pending.get(node);
+    if (abort === undefined) return;
+    abort(reason);
+    await node.startup;
   }
 
   #join(node: SimulatedNode, joinRequest: JoinRequest): Promise<JoinResult> {
