@@ -99,7 +99,7 @@ export function createComponents(options: ComponentOptions) {
     ...deps,
     scrubber,
     staleStore,
-    hasStoppedReplicas: () => lifecycle.hasStoppedReplicas,
+    hasRetainedReplicas: () => lifecycle.hasRetainedReplicas,
   });
   const repairSource: RepairSource = new RepairSource({ ...deps, scrubber, localStore: storeRepair });
   return {

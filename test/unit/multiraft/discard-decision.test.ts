@@ -36,7 +36,7 @@ type Row = [condition: string, changes: Partial<ReplicaFacts & StoreFacts>, expe
 const DECISIONS: Row[] = [
   ['a member that the leader has named confirms a current copy', {}, DISCARD],
 
-  ['the store has data of a stopped replica', { hasStoppedReplicas: true }, 'stoppedReplica'],
+  ['the store has data of a retained replica', { hasRetainedReplicas: true }, 'retainedReplica'],
   ['a split has created a shard that does not run yet', { hasUnreportedSplitChild: true }, 'unreportedSplit'],
   ['a replica is installing a snapshot', { isInstallingSnapshot: true }, 'installingSnapshot'],
   ['a leader has contradicted committed entries', { hasConflict: true }, 'conflict'],
@@ -51,12 +51,12 @@ const DECISIONS: Row[] = [
   ['no leader has responded', { sources: undefined }, 'noSourcesInTerm'],
   ['only the leader of an earlier term has responded', { term: 6 }, 'noSourcesInTerm'],
   ['the leader of a later term has responded', { term: 4 }, DISCARD],
-  ['the leader has not named the member with the copy', { copies: [copy(4, 40)] }, 'copyNotNamed'],
+  ['the leader has not named the member with the copy', { copies: [copy(4, 40)] }, 'noCopyApproved'],
   ['the copy is at the index that the leader requires', { sources: { ...SOURCES, index: 40 } }, DISCARD],
-  ['the copy is before the index that the leader requires', { sources: { ...SOURCES, index: 41 } }, 'copyNotNamed'],
+  ['the copy is before the index that the leader requires', { sources: { ...SOURCES, index: 41 } }, 'noCopyApproved'],
 
   ['one of several copies meets all conditions', { copies: [copy(4, 40), copy(2, 29), copy(3, 40)] }, DISCARD],
-  ['one copy is named, and only another is current', { copies: [copy(2, 29), copy(4, 40)] }, 'copyNotNamed'],
+  ['one copy is named, and only another is current', { copies: [copy(2, 29), copy(4, 40)] }, 'noCopyApproved'],
 
   ['a replica without a leader or a copy has never had data', NEW, DISCARD],
   ['a replica is installing its first snapshot', { ...NEW, isInstallingSnapshot: true }, 'installingSnapshot'],
@@ -69,11 +69,11 @@ const DECISIONS: Row[] = [
 
 for (const [condition, changes, expected] of DECISIONS)
   test(`the store is ${expected === DISCARD ? 'discarded' : 'kept'} if ${condition}`, () => {
-    const { hasStoppedReplicas = false, hasUnreportedSplitChild = false } = changes;
+    const { hasRetainedReplicas = false, hasUnreportedSplitChild = false } = changes;
     const changed = { ...REPLICA, ...changes };
     // One replica suffices to keep the store, whatever its position.
     for (const replicas of [[changed], [changed, REPLICA], [REPLICA, changed]])
-      assert.equal(discardBlocker({ replicas, hasStoppedReplicas, hasUnreportedSplitChild }), expected);
+      assert.equal(discardBlocker({ replicas, hasRetainedReplicas, hasUnreportedSplitChild }), expected);
   });
 
 const conf = (voters: number[], outgoing: number[] = [], learners: number[] = []) =>

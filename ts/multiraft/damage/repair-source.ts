@@ -59,7 +59,8 @@ export class RepairSource {
   /** Returns whether `node` may replace its data with that of the local replica. */
   #maySupply(node: number, { isQuarantined, appliedIndex, conf }: Replica): boolean {
     if (isQuarantined || appliedIndex === 0) return false;
-    // In a dispute, the damaged replica may be the one that has the right data, so the operator has to choose.
+    // If a consistency check found no quorum that agrees, the damaged replica may be the one that has the right
+    // data, so the operator has to choose.
     const isChosen = conf.members.get(replicaOnNode(conf, node))?.rebuild?.from === this.#options.nodeId;
     return conf.verdict?.isDisputed !== true || isChosen;
   }
@@ -103,7 +104,8 @@ export class RepairSource {
   /**
    * Starts a scrub for a peer's discard, and sends `DiscardSources` if the replica leads. Returns true once this node
    * has read all its data, after the peer's request first arrived. Reading only the requested shard would not suffice,
-   * because the shard may split in between.
+   * because the shard may split in between. If the scrub has found damage, the engine has recorded that before the
+   * scrub ended, and `confirmCopy` refuses.
    */
   #prepareForDiscard(node: number, id: number, replica: Replica): boolean {
     const { clock, controlMessages, scrubber, replicas } = this.#options;

@@ -26,8 +26,7 @@ interface StoreRepairOptions extends ConfirmationsOptions {
   readonly find: (group: number) => Replica | undefined;
   readonly scrubber: Scrubber;
   readonly staleStore: StaleStoreDetector;
-  /** Returns whether the store has data of replicas that do not run, and for which no peer is asked here. */
-  readonly hasStoppedReplicas: () => boolean;
+  readonly hasRetainedReplicas: () => boolean;
 }
 
 /** Peers are asked to confirm their data. */
@@ -173,11 +172,11 @@ export class StoreRepair {
   }
 
   #storeFacts(phase: Confirming): StoreFacts {
-    const { storage, replicas, hasStoppedReplicas } = this.#options;
+    const { storage, replicas, hasRetainedReplicas } = this.#options;
     const replicaFacts = replicas().map((replica) => this.#replicaFacts(replica, phase));
     // Splits run on another thread, so this must be read after the key ranges with which the copies were compared.
     const hasUnreportedSplitChild = storage.hasUnreportedSplitChild();
-    return { replicas: replicaFacts, hasStoppedReplicas: hasStoppedReplicas(), hasUnreportedSplitChild };
+    return { replicas: replicaFacts, hasRetainedReplicas: hasRetainedReplicas(), hasUnreportedSplitChild };
   }
 
   #replicaFacts(replica: Replica, { confirmations, sources }: Confirming): ReplicaFacts {

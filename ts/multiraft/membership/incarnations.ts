@@ -17,8 +17,8 @@ interface SavedState {
 
 // SAFETY: a data directory is replaced by an older copy of itself (rollback detection).
 //
-// Claim:   a node does not continue from a copy that has lost votes or acknowledgements, if it reaches a peer that saw
-//          a later incarnation.
+// Claim:   a node does not continue from a copy that has lost votes or acknowledgements, if it reaches a peer that has
+//          recorded a later incarnation.
 // Why:     each start of a data directory picks a random incarnation id, and stores it durably before sending anything.
 //          Every node records the last incarnation of each peer, and reports it in its hellos to that peer. A directory
 //          that was merely restarted knows all of its incarnations. A copy does not know the incarnations that started
@@ -37,7 +37,8 @@ interface SavedState {
 // - All peers that saw a later incarnation are down, or there are none.
 // - The copy was taken from a running node, such as by a volume snapshot, and the node has not restarted since.
 //   durable-position.ts detects most such copies.
-// - The peer crashed within milliseconds of the first hello, before it had stored the incarnation.
+// - The peer had not durably recorded the incarnation yet. That takes up to two hellos and a write, for which the node
+//   does not wait.
 // - The node was killed before it had recorded the rollback, and restarted while those peers were down.
 export class Incarnations {
   /** The incarnation id of this process: 16 hexadecimal digits. */

@@ -18,13 +18,14 @@ interface RollbackRecorderOptions {
 // Why:     all its replicas stop before it handles another message (`MultiRaft.stopAfterRollback`). It reports its
 //          failure, upon which a service manager may restart it, only when the reason is durable. Every later start is
 //          then refused, even if the peer that knew of the rollback is down.
-// Assumes: the process is not killed before its disk accepts that write. If it is, the same peer reveals the rollback
-//          again.
+// Assumes: the process is not killed before its disk accepts that write. If it is, the node runs again until it
+//          reaches a peer that knows of the rollback.
 // Tested:  test/unit/kv/log-loss.test.ts, and the simulator's rollback faults
 /** Makes a detected rollback durable, and retries until it is. */
 export class RollbackRecorder {
   readonly #options: RollbackRecorderOptions;
   #timer: Timer | undefined;
+  #hasLoggedFailure = false;
   #isStopped = false;
 
   constructor(options: RollbackRecorderOptions) {
@@ -37,8 +38,9 @@ export class RollbackRecorder {
     storage.incarnations.recordRollback(reason).then(
       () => this.#after(0, onDurable),
       (error: unknown) => {
-        if (this.#timer === undefined)
+        if (!this.#hasLoggedFailure)
           logger.error('cannot record the rollback; retrying every second. Do not restart this node', { error });
+        this.#hasLoggedFailure = true;
         this.#after(RETRY_MS, () => this.record(reason, onDurable));
       },
     );

@@ -106,7 +106,7 @@ export class ReplicaLifecycle {
   }
 
   /** True if the store has data of replicas that are removed but still kept. */
-  get hasStoppedReplicas(): boolean {
+  get hasRetainedReplicas(): boolean {
     return this.#retainedReplicas.groups.length > 0;
   }
 
