@@ -197,9 +197,10 @@ export class StoreRepair {
   }
 
   #discard(phase: Phase & { kind: 'discarding' }): void {
-    // A store that is only stale still accepts snapshots, so a replica may have state again since the last attempt.
+    // A failed attempt may have deleted files, so it is repeated without new confirmations. But since then, a replica
+    // may have found a conflict. It may also have state again, because a store that is only stale accepts snapshots.
     const replicas = this.#options.replicas();
-    if (replicas.some((replica) => replica.isInstallingSnapshot)) return;
+    if (replicas.some((replica) => replica.isInstallingSnapshot || replica.damage.hasConflict)) return;
     for (const replica of replicas) loseState(replica);
     phase.isSubmitted = true;
     const tag = this.#options.tags.register((error) => {
