@@ -69,7 +69,7 @@ async function checkRollback(dir: string, shards: number, hostOptions: HostOptio
   const text = cluster.store(2).as('utf8', 'utf8');
   assert.equal(await text.get('b', { timeoutMs: 30_000 }), 'confirmed');
   const replacement = { dir: cluster.dataDir(4), join: addresses[1] ?? '', peerListen: addresses[3] ?? '' };
-  await using node4 = await Store.open({ ...replacement, ...hostOptions });
+  await using node4 = await Store.open(replacement);
   await cluster.store(2).cluster.replace(3, node4.id, { timeoutMs: 30_000 });
   await cluster.close(1);
   assert.equal(await text.get('b', { timeoutMs: 30_000 }), 'confirmed');
