@@ -297,6 +297,11 @@ impl EngineHandle {
         self.with_healthy_core(|core| {
             let mut identity = core.identity.lock();
             if identity.uninitialized {
+                // A full disk can delay the first segment. From now on, its absence means a loss.
+                if core.wal.status().segments == 0 {
+                    let error = std::io::Error::from_raw_os_error(libc::ENOSPC);
+                    return Err(write_error(core.dir.path(), &error));
+                }
                 let initialized = Identity {
                     uninitialized: false,
                     ..*identity

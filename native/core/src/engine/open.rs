@@ -187,7 +187,13 @@ fn open_locked(
     // Also completes operations that a crash has interrupted.
     let reconciled = store.and_then(|store| {
         let open_wal = || open_wal(&store);
-        let (wal, logs) = reconcile::open_and_reconcile(&dir, &store, options.stepped, &open_wal)?;
+        let (wal, mut logs) =
+            reconcile::open_and_reconcile(&dir, &store, options.stepped, &open_wal)?;
+        // An older log can make the store look damaged, so this comes first.
+        if let Some(loss) = LogLoss::find_in_store(&store, &logs) {
+            refuse_or_record(loss, &*fs, options, &identity, &mut incarnations)?;
+        }
+        mark_recorded_loss(&incarnations, &store, &mut logs);
         // RocksDB opens an emptied directory, or a truncated manifest, as an older state.
         if options.rebuild_store && logs.iter().any(|log| lacks_needed_state(&store, log)) {
             let reason = "it ends before the log starts, so files were deleted or truncated";
@@ -198,17 +204,12 @@ fn open_locked(
     });
     let (store, (wal, mut logs)) = match reconciled {
         Err(error) if is_rebuildable(&error) => {
-            open_without_store(&files, &damage, &error, &open_wal)?
+            let (store, (wal, mut logs)) = open_without_store(&files, &damage, &error, &open_wal)?;
+            mark_recorded_loss(&incarnations, &store, &mut logs);
+            (store, (wal, logs))
         }
         reconciled => reconciled?,
     };
-    let is_salvaged = logs.iter().any(|log| log.damage.is_some());
-    if !is_salvaged && let Some(loss) = LogLoss::find_in_store(&store, &logs) {
-        refuse_or_record(loss, &*fs, options, &identity, &mut incarnations)?;
-    }
-    if let Some(reason) = &incarnations.log_loss {
-        salvage::mark_logs_as_damaged(&store, &mut logs, reason);
-    }
     salvage::rebase_damaged_logs(&dir, &wal, options.stepped, &store, &mut logs)?;
     let recovered = check_store_matches_logs(&dir, &store, logs)?;
     remove_unfinished_archives(&*fs, &dir)?;
@@ -258,6 +259,12 @@ fn refuse_or_record(
     }
     incarnations.log_loss = Some(loss.reason);
     write_incarnations(fs, &options.dir, incarnations)
+}
+
+fn mark_recorded_loss(incarnations: &Incarnations, store: &Store, logs: &mut Vec<GroupState>) {
+    if let Some(reason) = &incarnations.log_loss {
+        salvage::mark_logs_as_damaged(store, logs, reason);
+    }
 }
 
 fn write_incarnations(

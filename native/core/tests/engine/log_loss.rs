@@ -1,8 +1,9 @@
 //! Tests that a node which has lost part of its log never runs again, and that no other node is
 //! taken for one.
 
+use std::collections::BTreeMap;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use eraft_core::engine::{Cause, ErrorCode, INCARNATIONS_FILE, ReadRequest, inspect_files};
 use eraft_core::sys::Fault;
@@ -10,6 +11,8 @@ use eraft_core::sys::Fault;
 use crate::support::batches::GROUP;
 use crate::support::data_dirs::{DataDir, file_checksums};
 use crate::support::engines::assert_error;
+use crate::support::snapshots::try_await_response;
+use crate::support::split_scenario::SplitScenario;
 use crate::support::test_engine::{key, put, value};
 
 const ENTRIES: u64 = 10;
@@ -48,7 +51,7 @@ fn edit_incarnations(dir: &DataDir, edit: impl FnOnce(&mut Vec<u8>)) {
 type Loss = (&'static str, fn(&DataDir), Cause);
 
 /// The losses that a start finds before it changes anything.
-const LOSSES: [Loss; 7] = [
+const LOSSES: [Loss; 8] = [
     ("a corrupt entry", corrupt_entry_5, Cause::LogCorrupted),
     (
         "a salvaged log",
@@ -61,6 +64,11 @@ const LOSSES: [Loss; 7] = [
     (
         "a deleted log",
         |dir| fs::remove_dir_all(dir.join("log")).unwrap(),
+        Cause::LogMissing,
+    ),
+    (
+        "a log that has only a spare file",
+        |dir| fs::rename(first_segment(dir), dir.join("log/00000000000000ff.spare")).unwrap(),
         Cause::LogMissing,
     ),
     (
@@ -147,6 +155,66 @@ fn a_salvage_reads_the_stored_keys_after_each_loss_and_no_node_runs_with_its_res
                 Cause::LogLossRecorded,
             );
         }
+    }
+}
+
+fn copy_files(from: &Path, to: &Path) {
+    fs::create_dir(to).unwrap();
+    for file in fs::read_dir(from).unwrap().map(Result::unwrap) {
+        fs::copy(file.path(), to.join(file.file_name())).unwrap();
+    }
+}
+
+/// Returns a directory in which `part` predates the removal of a shard, and a flushed write.
+fn dir_with_older(part: &str) -> DataDir {
+    let dir = DataDir::on_real_disk().with_store_rebuild();
+    let engine = dir.open_and_mark_as_having_voted();
+    let mut scenario = SplitScenario::with_flushes();
+    scenario.run(&engine, &mut BTreeMap::new()).unwrap();
+    engine.close();
+    copy_files(&dir.join(part), &dir.join("older"));
+
+    let mut engine = dir.open();
+    engine.append_and_apply(put("a", "later"));
+    let removal = engine.start_request(|id| engine.remove_group(3, /* replica_id */ 1, id));
+    try_await_response(&engine, removal).unwrap();
+    engine.close();
+    dir.forge_log_that_starts_after(11, GROUP); // as after a compaction
+    fs::remove_dir_all(dir.join(part)).unwrap();
+    fs::rename(dir.join("older"), dir.join(part)).unwrap();
+    dir
+}
+
+#[test]
+fn after_a_removal_an_older_log_is_refused_and_an_older_store_is_rebuilt() {
+    let cause = Cause::LogBehindStore {
+        group: GROUP,
+        flushed_index: 11,
+        last_index: 10,
+    };
+    assert_error(
+        &dir_with_older("log").open_error(),
+        ErrorCode::LogLost,
+        cause,
+    );
+
+    let engine = dir_with_older("store").open();
+    assert_eq!((engine.last_log_index(), engine.applied_index()), (11, 0));
+}
+
+#[test]
+fn a_node_is_not_initialized_before_its_log_has_a_segment() {
+    let dir = DataDir::in_memory();
+    let operation_count = dir.count_file_operations(|| drop(dir.open()));
+    for operation in 1..=operation_count {
+        let dir = DataDir::in_memory();
+        dir.fail_nth_file_operation_from_now(operation, Fault::Full);
+        if let Ok(engine) = dir.try_open() {
+            let code = engine.mark_as_having_voted().err().map(|error| error.code);
+            assert!(code.is_none_or(|code| code == ErrorCode::DiskFull));
+            engine.cut_power(/* seed */ operation);
+        }
+        assert_eq!(dir.try_open().err(), None, "at operation {operation}");
     }
 }
 

@@ -259,8 +259,11 @@ impl DataDir {
             clock_micros: Arc::new(|| 0),
         };
         let on_progress = Arc::new(|| ());
-        let (wal, _) =
-            Wal::open(self.file_system(), &self.join("log"), options, on_progress).unwrap();
+        let fs: Arc<dyn eraft_core::sys::FileSystem> = match self.options.memory_disk {
+            Some(_) => self.file_system(),
+            None => Arc::new(eraft_core::sys::RealFileSystem),
+        };
+        let (wal, _) = Wal::open(fs, &self.join("log"), options, on_progress).unwrap();
         // Only the index matters to the tests.
         let base = Base {
             index,
