@@ -33,7 +33,7 @@ export const PEER_PREFIX_BYTES = 24;
  * Not negotiated: nodes with different values cannot connect. Changes between releases must use a feature level
  * instead, so that rolling upgrades work (docs/internals/add-a-command.md).
  */
-const PEER_VERSION = 8;
+const PEER_VERSION = 9;
 export const PEER_FRAME = {
   hello: 1,
   raft: 2,

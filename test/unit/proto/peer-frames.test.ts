@@ -103,7 +103,7 @@ const outgoing: fc.Arbitrary<OutgoingMessage> = fc
 
 const EMPTY = new Uint8Array(0);
 // These repeat private constants of ts/proto/peer-frames.ts.
-const PEER_VERSION = 8;
+const PEER_VERSION = 9;
 const KIND_OFFSET = 12;
 const VERSION_OFFSET = 13;
 const MESSAGE_BODY_OFFSET = 32;
