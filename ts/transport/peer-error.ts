@@ -71,7 +71,8 @@ export function duplicateNodeRefusal(
   const second = describeProcess(secondHello, secondConnection);
   const reason =
     `two processes run as node ${firstHello.node} with the same data: one at ${first}, which is connected, and ` +
-    `one at ${second}, which is refused. Stop one of them: a copied data directory must never run alongside its original`;
+    `one at ${second}, which is refused. Stop the copy before you restart anything: once a copy of a data directory ` +
+    'has taken part in the cluster, the original must be replaced';
   return { code: 'ERAFT_DUPLICATE_NODE', reason };
 }
 
