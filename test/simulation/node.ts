@@ -279,7 +279,7 @@ export class SimulatedNode extends SimulatedDisk {
     // random ids from `entropy`.
     const inner = await openStorage({ ...options, mode: 'stepped', memoryDisk: this.memoryName, entropy });
     this.onOpened(inner);
-    this.storeCondition.onDiscardEnded();
+    this.storeCondition.onOpened(inner.damage.record());
     let wasNearlyFull = false;
     const storage: ObservedStorage = new ObservedStorage(inner, this.tracker, {
       onRecords: (records, start, end) => observer.onRecords?.(records, start, end),

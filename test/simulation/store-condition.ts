@@ -38,9 +38,15 @@ export class StoreCondition {
     this.phase = 'discarding';
   }
 
-  /** Called when the request to discard the store has succeeded or failed, or its process has ended. */
+  /** Called when the request to discard the store has succeeded or failed. */
   onDiscardEnded(): void {
     this.#isDiscardPending = false;
+  }
+
+  /** A start completes a discard that was recorded. If the damage remains, the node must ask its peers again. */
+  onOpened({ reason }: DamageRecord): void {
+    this.#isDiscardPending = false;
+    if (this.phase === 'discarding' && reason !== null) this.phase = 'confirming';
   }
 
   /** Updates the phase from the running node's own record of its damage. */
