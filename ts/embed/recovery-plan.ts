@@ -26,7 +26,10 @@ export interface RecoveryPlan {
   readonly missing: readonly RecoveryRange[];
   /** The cluster's members, except for the node that receives the result. */
   readonly peers: readonly RecoveryPeer[];
-  /** Human-readable reasons not to proceed. If there are any, recovery requires the `force` option. */
+  /**
+   * Human-readable reasons not to proceed, including each skipped directory and each damaged log. If there are any,
+   * recovery requires the `force` option.
+   */
   readonly problems: readonly string[];
 }
 
@@ -83,7 +86,7 @@ const PROBE_TIMEOUT_MS = 1_000;
 const WHY_OUTDATED: Readonly<Record<Outdated, string>> = {
   behind: 'the shard has later entries, which cannot be applied to this replica',
   split: 'the shard was split, and no directory has the later data of these keys',
-  removed: 'this replica or its node was removed',
+  removed: 'this replica or its node was removed, for example by a move or because it had diverged',
 };
 
 /**
@@ -93,7 +96,7 @@ const WHY_OUTDATED: Readonly<Record<Outdated, string>> = {
  */
 export async function describeRecovery(
   survivors: readonly Survivor[],
-  skipped: RecoveryPlan['skipped'],
+  unopened: RecoveryPlan['skipped'],
   { meta, ranges, missing }: Sources & { readonly meta: SourceReplica },
   { members }: GroupConf,
 ): Promise<RecoveryPlan> {
@@ -105,19 +108,23 @@ export async function describeRecovery(
   });
   const peers = await Promise.all([...members].filter(([id]) => id !== directories[0]?.id).map(probePeer));
   const sorted = ranges.toSorted((a, b) => compareByFirstKey(a.keys, b.keys));
+  const skipped = [...unopened, ...survivors.flatMap(reportIfEmpty)];
+  // Whatever may hide newer data is a problem, even if the chosen replicas show no sign of such data.
   const problems = [
+    ...skipped.map(({ dir, reason }) => `${dir} is skipped, but may have had newer data: ${reason}`),
     ...missing.map((keys) => `no directory has the keys ${formatRange(keys)}`),
-    ...shardsWithoutState(survivors).map((group) => `no directory has readable data of shard ${group}`),
+    ...checkAllShardsHaveState(survivors),
     ...sorted.flatMap((range) => checkIsCurrent(`the keys ${formatRange(range.keys)}`, range)),
     ...checkIsCurrent('the users', meta),
-    ...[meta, ...sorted].flatMap(checkIsIntact),
+    ...[meta, ...sorted].flatMap(checkVerdict),
+    ...directories.flatMap(checkLogIsIntact),
     ...survivors.flatMap((survivor) => checkUsersFile(survivor, meta)),
     ...checkQuorumIsLost(peers, directories),
   ];
   return {
     clusterId: meta.state.clusterId ?? null,
     directories,
-    skipped: [...skipped, ...survivors.flatMap(reportIfEmpty)],
+    skipped,
     meta: describeSource(meta),
     ranges: sorted.map((range) => ({ ...describeRange(range.keys), ...describeSource(range) })),
     missing: missing.map(describeRange),
@@ -135,16 +142,25 @@ function describeSource({ replica: { dir, group }, state, outdated }: SourceRepl
 }
 
 /** The logs and the users file of such a directory still show what the chosen replicas lack. */
-function reportIfEmpty({ dir, replicas }: Survivor): RecoveryPlan['skipped'] {
+function reportIfEmpty({ dir, replicas, storeDamage }: Survivor): RecoveryPlan['skipped'] {
   const hasState = replicas.some(({ state }) => state !== undefined);
-  return hasState ? [] : [{ dir, reason: 'its store is empty, damaged or discarded' }];
+  return hasState ? [] : [{ dir, reason: storeDamage ?? 'its store is empty or was discarded' }];
 }
 
-/** Such a shard's range is unknown, so an ancestor may supply its keys without a sign that they are outdated. */
-function shardsWithoutState(survivors: readonly Survivor[]): number[] {
-  const replicas = survivors.flatMap(({ replicas }) => replicas);
-  const withState = new Set(replicas.map(({ state }) => state?.group));
-  return replicas.map(({ group }) => group).filter((group) => !withState.has(group));
+/**
+ * Reports the shards that are known only from a log or a tombstone. Their ranges are unknown, so an ancestor may supply
+ * their keys without a sign that they are outdated.
+ */
+function checkAllShardsHaveState(survivors: readonly Survivor[]): string[] {
+  const withState = new Set(survivors.flatMap(({ replicas }) => replicas.map(({ state }) => state?.group)));
+  return survivors.flatMap(({ dir, replicas, storage, storeDamage = 'it has no data' }) =>
+    [...replicas, ...storage.tombstones()]
+      .filter(({ group }) => !withState.has(group))
+      .map((known) => {
+        const cause = 'log' in known ? `is unusable: ${storeDamage}` : 'was removed';
+        return `the keys of shard ${known.group} are missing or outdated, because its replica in ${dir} ${cause}`;
+      }),
+  );
 }
 
 function checkIsCurrent(subject: string, { replica: { group, dir }, outdated }: SourceReplica): string[] {
@@ -153,18 +169,17 @@ function checkIsCurrent(subject: string, { replica: { group, dir }, outdated }: 
     : [`${subject} may be outdated in shard ${group} of ${dir}: ${WHY_OUTDATED[outdated]}`];
 }
 
-function checkIsIntact({ replica: { group, dir, log, logDamage }, isDiverged }: SourceReplica): string[] {
-  const problems: string[] = [];
+/** The lost entries can belong to any shard, and can be newer than those of the replica that was chosen instead. */
+function checkLogIsIntact({ dir, logDamage }: RecoveryDirectory): string[] {
+  if (logDamage === null) return [];
   // A corruption's description names only the damaged entries, but the intact ones after them are dropped too.
-  if (logDamage !== undefined)
-    problems.push(
-      `the log in ${dir} may lack acknowledged writes, and all after its last index are lost: ${logDamage}`,
-    );
-  if (isDiverged)
-    problems.push(`a consistency check found that shard ${group} in ${dir} differs from that of a quorum`);
-  else if (log.conf.verdict?.isDisputed)
-    problems.push(`the replicas of shard ${group} differ, and it is unknown whether that in ${dir} is right`);
-  return problems;
+  return [`the log in ${dir} may lack acknowledged writes, and all after its last index are lost: ${logDamage}`];
+}
+
+function checkVerdict({ replica: { group, dir, log }, isDiverged }: SourceReplica): string[] {
+  if (isDiverged) return [`a consistency check found that shard ${group} in ${dir} differs from that of a quorum`];
+  if (!log.conf.verdict?.isDisputed) return [];
+  return [`the replicas of shard ${group} differ, and it is unknown whether that in ${dir} is right`];
 }
 
 function checkUsersFile({ dir, storage: { usersFile } }: Survivor, meta: SourceReplica): string[] {

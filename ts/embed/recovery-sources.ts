@@ -5,7 +5,7 @@ import { replicaOnNode } from '../multiraft/shards/shard-members.js';
 import { META_GROUP } from '../proto/frame.js';
 import { type GroupConf, isDiverged } from '../proto/group-conf.js';
 import type { SurvivingState } from '../storage/index.js';
-import { comparePositions, lacksCommitted, type SurvivingLog } from './surviving-log.js';
+import { compareLogs, comparePositions, isComplete, lacksCommitted, type SurvivingLog } from './surviving-log.js';
 
 /** A replica in a surviving data directory. */
 export interface SurvivingReplica {
@@ -14,7 +14,14 @@ export interface SurvivingReplica {
   readonly nodeId: number;
   readonly directoryId: string;
   readonly log: SurvivingLog;
-  /** Absent if the replica is empty, or if its state was discarded or cannot be read. */
+  /**
+   * The state *after* the log is applied, including its uncommitted entries. Absent if the replica is empty, or if its
+   * state was discarded or cannot be read.
+   *
+   * `keys` is the range that the replica then has. `splitOff` are the ranges that the splits among those entries hand
+   * to new shards. The `index` of a range is the last entry that applies to it: the state's own index for `keys`, and
+   * the entry before the split for the others.
+   */
   readonly state: SurvivingState | undefined;
   /** Why the log may lack entries that the replica has acknowledged, if it may. */
   readonly logDamage: string | undefined;
@@ -53,15 +60,17 @@ export interface RangeSource extends SourceReplica {
 export interface Sources {
   /** Absent if no replica of the meta group has state. */
   readonly meta: SourceReplica | undefined;
-  /** Disjoint. The first range of each group is from its best replica, and includes that replica's whole log. */
+  /** Disjoint. The first range of each group is from the best replica that supplies any keys. */
   readonly ranges: readonly RangeSource[];
   /** The keys that no replica has, in key order. */
   readonly missing: readonly KeyRange[];
 }
 
-// SAFETY: a recovery does not prefer older data to newer data that is intact.
-// Claim:   each key comes from the latest of its shards that any replica has, and there from the most up-to-date replica
-//          that has the key and has not diverged. No other replica contributes to that key, so a deletion is kept.
+// SAFETY: a recovery takes each key from a single replica, and prefers newer data unless it has diverged.
+// Claim:   each key comes from the first replica that has it, in this order: (1) the latest shard, even if its replica
+//          has diverged and an ancestor's has not; (2) not diverged; (3) with all entries that are known to be
+//          committed; (4) the highest term and then index of the state; (5) neither outdated nor damaged. No other
+//          replica contributes to that key, so a deletion is kept.
 // Why:     two groups have a key in common only if one descends from the other, which starts from its ancestor's
 //          state. Keys that a split in a log hands over rank as the parent's. That split may never have been committed,
 //          and the parent knows nothing of the child's writes.
@@ -101,17 +110,25 @@ function assess(
   const { log, state, nodeId } = replica;
   if (state === undefined) return [];
   const logs = group.map((other) => other.log);
-  const isComplete = (candidate: SurvivingLog): boolean => !logs.some((other) => lacksCommitted(candidate, other));
   // The state is behind its own log if a damaged log does not continue it.
-  const hasAllCommitted = isComplete(log) && state.index === log.last.index;
+  const hasAllCommitted = isComplete(log, logs) && state.index === log.last.index;
   const isBehind =
-    !hasAllCommitted || logs.some((other) => comparePositions(other.last, state) > 0 && isComplete(other));
+    !hasAllCommitted || logs.some((other) => comparePositions(other.last, state) > 0 && isComplete(other, logs));
   const isRemoved = replicaOnNode(log.conf, nodeId) === 0 || hasLeft(members, replica);
-  // A replica may not have received its verdict. An older verdict may have been withdrawn after a rebuild.
-  const laterLogs = logs.filter((other) => comparePositions(other.last, log.last) >= 0);
-  const isMarked = laterLogs.some(({ conf }) => isDiverged(conf, replicaOnNode(conf, nodeId)));
   const outdated = isRemoved ? 'removed' : isBehind ? 'behind' : undefined;
-  return [{ replica, state, isDiverged: isMarked, outdated, hasAllCommitted }];
+  return [{ replica, state, isDiverged: hasDiverged(replica, logs), outdated, hasAllCommitted }];
+}
+
+/**
+ * Returns whether any of the group's `logs` marks the replica, which may not have received its verdict. A configuration
+ * has marks only for its members, so each log is asked for the last one that includes the replica's node.
+ */
+function hasDiverged({ log, nodeId }: SurvivingReplica, logs: readonly SurvivingLog[]): boolean {
+  const lastConfWithNode = ({ confs }: SurvivingLog) => confs.findLast((conf) => replicaOnNode(conf, nodeId) !== 0);
+  // An older verdict may have been withdrawn after a rebuild, but only a log that includes the node can show that.
+  const isSuperseded = (other: SurvivingLog) => lastConfWithNode(log) && compareLogs(log, other, logs) > 0;
+  const confs = logs.filter((other) => !isSuperseded(other)).map(lastConfWithNode);
+  return confs.some((conf) => conf && isDiverged(conf, replicaOnNode(conf, nodeId)));
 }
 
 /** Sorts the replicas of one group, best first. */
@@ -120,7 +137,7 @@ function compareCandidates(a: Candidate, b: Candidate): number {
     outdated !== undefined || replica.logDamage !== undefined;
   return (
     Number(a.isDiverged) - Number(b.isDiverged) ||
-    // A higher last term can belong to an entry that was replaced (figure 8 of the Raft paper).
+    // Like `compareLogs`, but for the states.
     Number(b.hasAllCommitted) - Number(a.hasAllCommitted) ||
     comparePositions(b.state, a.state) ||
     Number(needsForce(a)) - Number(needsForce(b))
@@ -153,7 +170,8 @@ function byGroup(replicas: readonly SurvivingReplica[]): Map<number, SurvivingRe
 /** Returns the cluster's latest configuration. It is in the log, so a replica without state knows it too. */
 export function latestMetaConf(replicas: readonly SurvivingReplica[]): GroupConf | undefined {
   const logs = replicas.filter(({ group }) => group === META_GROUP).map(({ log }) => log);
-  return logs.sort((a, b) => Number(b.hasConf) - Number(a.hasConf) || comparePositions(b.last, a.last))[0]?.conf;
+  const hasConf = ({ confs }: SurvivingLog): number => Number(confs.length > 0);
+  return logs.toSorted((a, b) => hasConf(b) - hasConf(a) || compareLogs(b, a, logs))[0]?.conf;
 }
 
 /** Returns whether the cluster has removed the node, or has given its id to another directory. */
@@ -178,14 +196,23 @@ export function findConflict(replicas: readonly SurvivingReplica[]): [SurvivingR
   return undefined;
 }
 
-/** Returns whether the history of `other` provably differs from what `replica` has committed. */
+/**
+ * Returns whether there is evidence that the history of `other` differs from what `replica` has committed.
+ *
+ * This is best effort. Two histories with equal terms look alike once a log is compacted beyond the other's commit
+ * index. Conversely, a recorded conflict does not name the leader, so any log of a later term counts as that leader's.
+ */
 function contradicts(other: SurvivingReplica, replica: SurvivingReplica): boolean {
   const { commit, last } = replica.log;
   if (replica.hasConflict && other.log.last.term > last.term) return true;
   if (other.log.commit < commit) return false;
   // Two histories can reach the same term at the same index, but their entries then differ at least in their time.
-  const [ours, theirs] = [replica, other].map(
-    ({ log, state }) => state?.checksums[commit - log.termStarts[0].index - 1],
-  );
+  const [ours, theirs] = [checksumAt(replica, commit), checksumAt(other, commit)];
   return lacksCommitted(other.log, replica.log) || (ours !== undefined && theirs !== undefined && ours !== theirs);
+}
+
+/** Returns undefined if the log does not have the entry, or if the replica has no state. */
+function checksumAt({ log, state }: SurvivingReplica, index: number): number | undefined {
+  const [compacted] = log.termStarts;
+  return state?.checksums[index - compacted.index - 1];
 }

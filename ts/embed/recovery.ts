@@ -1,11 +1,13 @@
 // Implements unsafe recovery, which creates a new cluster from the data directories of the surviving nodes.
 
 import { randomBytes } from 'node:crypto';
-import { realpath, rm } from 'node:fs/promises';
-import { join, resolve } from 'node:path';
+import { access, realpath, rm } from 'node:fs/promises';
+import { join, relative, resolve } from 'node:path';
 import { EraftError, type ErrorCode } from '../base/errors.js';
 import { checkBuildSupportsLevel, toBuildInfo } from '../base/feature-level.js';
+import { invariant } from '../base/invariant.js';
 import { assertKnownOptions, assertOptionTypes, wrongType } from '../base/known-options.js';
+import { descriptorShares } from '../base/process-limits.js';
 import { BUILD } from '../base/version.js';
 import { META_GROUP } from '../proto/frame.js';
 import { encodeGroupConf, type GroupConf, ROLE, settingsOf } from '../proto/group-conf.js';
@@ -23,7 +25,12 @@ import { openSurvivor, type Survivor } from './survivor.js';
 
 /** The subdirectory of the receiving directory that holds the copies in which the survivors are opened. */
 const COPIES_DIR = 'recovery-inspection';
-/** The errors for which a directory is skipped. Any other error has a cause that the operator can remove. */
+/** Matches a relative path in `COPIES_DIR`, or in a subdirectory that the directory swap deletes (dir_swap.rs). */
+const TEMPORARY_PATH = /^(recovery-inspection|recovering|recovered)(\/|$)/;
+/**
+ * The errors for which a directory is skipped. Any other error has a cause that the operator can remove. A lost log is
+ * normally salvaged, so `ERAFT_LOG_LOST` means that the salvage has failed too.
+ */
 const UNUSABLE: readonly ErrorCode[] = [
   'ERAFT_DATA_MISSING',
   'ERAFT_DATA_DAMAGED',
@@ -74,7 +81,7 @@ export async function recover(options: RecoverOptions): Promise<string | null> {
     const levelError = checkBuildSupportsLevel(level, toBuildInfo(BUILD));
     if (levelError !== undefined) throw new EraftError('ERAFT_VERSION', levelError);
     const plan = await describeRecovery(survivors, skipped, { meta, ranges, missing }, conf);
-    if (plan.problems.length > 0 && !force && !dryRun) throw problemsError(dir, plan.problems, [meta, ...ranges]);
+    if (plan.problems.length > 0 && !force && !dryRun) throw problemsError(dir, plan);
     if (!(await confirm(plan)) || dryRun) return null;
     return createNewCluster(survivors, meta, ranges, { ...conf, level });
   });
@@ -84,6 +91,9 @@ export async function recover(options: RecoverOptions): Promise<string | null> {
 async function otherDirs(dir: string, from: readonly string[]): Promise<string[]> {
   const paths = [dir, ...from].map((path) => resolve(path));
   const realPaths = await Promise.all(paths.map((path) => realpath(path).catch(() => path)));
+  const temporary = realPaths.find((path) => TEMPORARY_PATH.test(relative(realPaths[0] ?? dir, path)));
+  if (temporary !== undefined)
+    throw new EraftError('ERAFT_CONFIG', `the recovery would delete ${temporary}. Move it out of ${dir}`);
   return paths.filter((_, i) => i > 0 && realPaths.indexOf(realPaths[i] ?? '') === i);
 }
 
@@ -95,14 +105,18 @@ async function withSurvivors<T>(
 ): Promise<T> {
   const locks = [await requireUsable(dir, lockDataDir)];
   const removeCopies = () => rm(join(dir, COPIES_DIR), { recursive: true, force: true });
+  const storeFilesMax = Math.ceil(descriptorShares().store / (others.length + 1));
   const opened: Survivor[] = [];
   const open = async (path: string): Promise<Survivor> => {
-    const survivor = await openSurvivor(path, join(dir, COPIES_DIR, `${others.indexOf(path) + 1}`));
+    const survivor = await openSurvivor(path, join(dir, COPIES_DIR, `${others.indexOf(path) + 1}`), storeFilesMax);
     opened.push(survivor);
     return survivor;
   };
   try {
-    const unlocked = await skipUnusable(others, (path) => locks.push(lockDataDir(path)));
+    const unlocked = await skipUnusable(
+      others,
+      async (path) => (await mayBeInUse(path)) && locks.push(lockDataDir(path)),
+    );
     await removeCopies(); // left by an interrupted call
     const receiver = await requireUsable(dir, open);
     const unopened = await skipUnusable(
@@ -115,6 +129,14 @@ async function withSurvivors<T>(
     await removeCopies().catch(() => undefined); // The next call tries again.
     for (const lock of locks) lock.release();
   }
+}
+
+/** A node never deletes its lock file, so none runs where it is missing. Locking would have to create the file. */
+function mayBeInUse(dir: string): Promise<boolean> {
+  return access(join(dir, 'LOCK')).then(
+    () => true,
+    ({ code }) => code !== 'ENOENT' && code !== 'ENOTDIR',
+  );
 }
 
 /** Calls `step` for each directory in turn, and returns those that it has found to be unusable. */
@@ -187,7 +209,11 @@ function createNewCluster(
   conf: GroupConf,
 ): Promise<string> {
   const tokens = new Map(survivors.map(({ dir, storage }) => [dir, storage.token]));
-  const replicaOf = ({ replica: { dir, group } }: SourceReplica) => ({ token: tokens.get(dir) ?? 0, group });
+  const replicaOf = ({ replica: { dir, group } }: SourceReplica) => {
+    const token = tokens.get(dir);
+    invariant(token !== undefined, 'each source is in an open directory');
+    return { token, group };
+  };
   const sources = [
     { ...replicaOf(meta), index: meta.state.index },
     ...ranges.map((range) => ({
@@ -252,8 +278,8 @@ function noSourceError(dir: string, survivors: readonly Survivor[]): EraftError 
   });
 }
 
-function problemsError(dir: string, problems: readonly string[], sources: readonly SourceReplica[]): EraftError {
-  const code = sources.some(({ replica }) => replica.logDamage !== undefined) ? 'ERAFT_DATA_DAMAGED' : 'ERAFT_CONFIG';
+function problemsError(dir: string, { problems, directories }: RecoveryPlan): EraftError {
+  const code = directories.some(({ logDamage }) => logDamage !== null) ? 'ERAFT_DATA_DAMAGED' : 'ERAFT_CONFIG';
   const advice =
     'fix the problem, add the directories of other surviving nodes with from (--from), or restore a backup. As a last resort, set force (--force); data that these directories lack is then lost';
   return new EraftError(code, { summary: `cannot recover ${dir}`, reason: problems.join('; '), advice });

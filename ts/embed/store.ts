@@ -157,13 +157,17 @@ export class Store extends KeyValueClient {
    * writes that had not reached that replica are lost. Only `dir` changes. Afterwards, open it as before and let other
    * nodes join it. If the call is interrupted, repeat it.
    *
+   * The directories must have one history. If copies of them have run as a second cluster, that is not always detected,
+   * and the writes of one of the two are then lost without a warning.
+   *
    * @param options - The directories, and a callback that confirms the recovery. See {@link RecoverOptions}.
    * @returns The path of a directory with the old data of `dir`, which you can delete once the new cluster is healthy.
    *   Null if `confirm` returned false or `dryRun` is set.
    * @throws {@link EraftError} with one of these codes, in which case no new cluster was created:
    * - `ERAFT_DATA_LOCKED` if one of the nodes is still running.
    * - `ERAFT_DATA_MISSING` if `dir` contains no data.
-   * - `ERAFT_DATA_MISMATCH` if the directories belong to different clusters, or have committed different entries.
+   * - `ERAFT_DATA_MISMATCH` if the directories belong to different clusters, or are found to have committed different
+   *   entries.
    * - `ERAFT_CONFIG` if {@link RecoveryPlan.problems} is not empty, or `ERAFT_DATA_DAMAGED` if the data is corrupted. See
    *   `force`.
    * - `ERAFT_DATA_VERSION`, `ERAFT_VERSION` or `ERAFT_CANNOT_APPLY` if this version of eraft cannot use the data.
@@ -172,9 +176,9 @@ export class Store extends KeyValueClient {
    * const oldDataDir = await Store.recover({
    *   dir: './node-1',
    *   from: ['./node-2', './node-3'],
-   *   confirm: ({ ranges, skipped }) => {
+   *   confirm: ({ ranges }) => {
    *     for (const { shard, dir } of ranges) console.log(`shard ${shard} comes from ${dir}`);
-   *     return skipped.length === 0;
+   *     return true;
    *   },
    * });
    */

@@ -16,8 +16,10 @@ export interface SurvivingLog {
   readonly termStarts: readonly [LogPosition, ...LogPosition[]];
   /** The latest membership configuration, whether or not it is committed. */
   readonly conf: GroupConf;
-  /** False if the log has no configuration, as after its loss. `conf` then has only the local node. */
-  readonly hasConf: boolean;
+  /**
+   * The configurations that the log still has, oldest first. Empty after its loss; `conf` then has only the local node.
+   */
+  readonly confs: readonly GroupConf[];
 }
 
 export function survivingLogOf(groupState: GroupRecovery, nodeId: number): SurvivingLog {
@@ -26,20 +28,34 @@ export function survivingLogOf(groupState: GroupRecovery, nodeId: number): Survi
   for (let i = 0; i < termRuns.length; i += 2) termStarts.push({ index: termRuns[i] ?? 0, term: termRuns[i + 1] ?? 0 });
   // `confRecords` are the configuration entries in the log, and `groupState.conf` is the configuration that precedes
   // them.
-  const encodedConf = confRecords.at(-1)?.conf ?? groupState.conf;
-  const hasConf = encodedConf !== undefined && encodedConf.length > 0;
+  const encodedConfs = [groupState.conf, ...confRecords.map(({ conf }) => conf)];
+  const confs = encodedConfs.flatMap((conf) => (conf?.length ? [decodeGroupConf(conf)] : []));
   return {
     last: { term: termRuns.at(-1) ?? compactedTerm, index: lastIndex },
     commit: Math.min(Math.max(groupState.commit, groupState.appliedIndex, compactedIndex), lastIndex),
     termStarts,
-    conf: hasConf ? decodeGroupConf(encodedConf) : initialConf([nodeId]),
-    hasConf,
+    conf: confs.at(-1) ?? initialConf([nodeId]),
+    confs,
   };
 }
 
 /** Returns a positive number if `a` is more up to date than `b`, as Raft defines it. Both must be of one group. */
 export function comparePositions(a: LogPosition, b: LogPosition): number {
   return a.term - b.term || a.index - b.index;
+}
+
+/**
+ * Returns a positive number if `a` is newer than `b`. `logs` are all logs of their group.
+ *
+ * A higher last term is not enough, because it can belong to an entry that was replaced (figure 8 of the Raft paper).
+ */
+export function compareLogs(a: SurvivingLog, b: SurvivingLog, logs: readonly SurvivingLog[]): number {
+  return Number(isComplete(a, logs)) - Number(isComplete(b, logs)) || comparePositions(a.last, b.last);
+}
+
+/** Returns whether `log` has every entry that any of its group's `logs` knows to be committed. */
+export function isComplete(log: SurvivingLog, logs: readonly SurvivingLog[]): boolean {
+  return !logs.some((other) => lacksCommitted(log, other));
 }
 
 /** Returns whether `log` provably lacks an entry that `other`, a log of the same group, knows to be committed. */

@@ -4,8 +4,8 @@
 // entries. All of that happens in a copy, so that the directory itself stays a valid member of the old cluster.
 
 import { constants, existsSync } from 'node:fs';
-import { cp, mkdir, readdir, stat, symlink } from 'node:fs/promises';
-import { join } from 'node:path';
+import { chmod, copyFile, mkdir, readdir, stat, symlink } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
 import { EraftError, errorMessage } from '../base/errors.js';
 import { openStorage, type Storage, survivingStates } from '../storage/index.js';
 import type { SurvivingReplica } from './recovery-sources.js';
@@ -30,17 +30,23 @@ export interface Survivor {
   readonly dir: string;
   readonly storage: Storage;
   readonly replicas: readonly SurvivingReplica[];
+  /** The first damage that was found in the store, if any. */
+  readonly storeDamage: string | undefined;
   /** The time of the last write to the log, or null if the log has no files. */
   readonly lastWritten: Date | null;
 }
 
-/** Copies `dir`, which must be locked, to the new directory `copy`, and opens that. The caller closes the storage. */
-export async function openSurvivor(dir: string, copy: string): Promise<Survivor> {
+/**
+ * Copies `dir` to the new directory `copy`, and opens that. No node may run in `dir`. The caller closes the storage.
+ *
+ * @param storeFilesMax - The number of files that the copy's store may keep open.
+ */
+export async function openSurvivor(dir: string, copy: string, storeFilesMax: number): Promise<Survivor> {
   const withRealPaths = (text: string): string => text.replaceAll(copy, dir);
   let storage: Storage | undefined;
   try {
     const lastWritten = await lastLogWriteTime(dir);
-    await copyDataDir(dir, copy);
+    for (const name of COPIED_NAMES) if (existsSync(join(dir, name))) await copyTree(join(dir, name), join(copy, name));
     // In stepped mode, no background thread maintains the copy.
     storage = await openStorage({
       dir: copy,
@@ -48,9 +54,12 @@ export async function openSurvivor(dir: string, copy: string): Promise<Survivor>
       mustExist: true,
       salvageLog: true,
       rebuildStore: true,
+      storeFilesMax,
       onProgress: () => undefined,
     });
-    return { dir, storage, replicas: await listReplicas(storage, dir, withRealPaths), lastWritten };
+    const replicas = await listReplicas(storage, dir, withRealPaths);
+    const { reason } = storage.damage.record();
+    return { dir, storage, replicas, storeDamage: reason === null ? undefined : withRealPaths(reason), lastWritten };
   } catch (cause) {
     await storage?.close();
     if (!EraftError.is(cause))
@@ -64,16 +73,13 @@ export async function openSurvivor(dir: string, copy: string): Promise<Survivor>
   }
 }
 
-async function copyDataDir(dir: string, copy: string): Promise<void> {
-  const linkOrCopy = async (from: string, to: string): Promise<boolean> => {
-    if (!IMMUTABLE_FILE.test(from)) return true;
-    await symlink(from, to);
-    return false;
-  };
-  const options = { recursive: true, dereference: true, mode: constants.COPYFILE_FICLONE, filter: linkOrCopy };
-  await mkdir(copy, { recursive: true, mode: 0o700 });
-  for (const name of COPIED_NAMES)
-    if (existsSync(join(dir, name))) await cp(join(dir, name), join(copy, name), options);
+/** Unlike `cp`, makes a copy that can be changed and deleted even if the original is write-protected. */
+async function copyTree(from: string, to: string): Promise<void> {
+  const isDirectory = (await stat(from)).isDirectory();
+  await mkdir(isDirectory ? to : dirname(to), { recursive: true, mode: 0o700 });
+  if (isDirectory) for (const name of await readdir(from)) await copyTree(join(from, name), join(to, name));
+  else if (IMMUTABLE_FILE.test(from)) await symlink(from, to);
+  else await copyFile(from, to, constants.COPYFILE_FICLONE).then(() => chmod(to, 0o600));
 }
 
 async function listReplicas(

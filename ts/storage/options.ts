@@ -119,6 +119,8 @@ export interface StorageOptions extends Overrides<StorageTuning> {
    * `GroupRecovery.damaged` describes the loss, and every later start without this option fails.
    */
   readonly salvageLog?: boolean | undefined;
+  /** The number of files that RocksDB may keep open. Default: a node's share of the limit on open files. */
+  readonly storeFilesMax?: number | undefined;
   /**
    * Random bytes, as 64 hex digits, from which the storage engine derives new ids and the salt that tells current WAL
    * frames from stale ones. They must differ on each start. Default: from the operating system.
@@ -143,7 +145,7 @@ export function toEngineOptions(options: Omit<StorageOptions, 'onProgress'>): En
     rebuildStore: options.rebuildStore ?? false,
     salvageLog: options.salvageLog ?? false,
     // The simulator's in-memory disks use no descriptors, and must not depend on the machine.
-    storeFilesMax: descriptorShares(isOnRealDisk ? undefined : Number.POSITIVE_INFINITY).store,
+    storeFilesMax: options.storeFilesMax ?? descriptorShares(isOnRealDisk ? undefined : Number.POSITIVE_INFINITY).store,
     directIo: isOnRealDisk, // The WAL falls back to buffered writes if the file system requires that.
     readThreads: READ_THREADS,
     ...resolveStorageTuning(EMBEDDED_MEMORY_BYTES_MAX, options),

@@ -1,6 +1,7 @@
 // Tests `Store.recover` with several directories. Copies of one store, taken at different times, stand in for replicas
 // that lag behind each other.
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import {
   closeSync,
@@ -9,6 +10,7 @@ import {
   openSync,
   readdirSync,
   readFileSync,
+  renameSync,
   rmSync,
   statSync,
   symlinkSync,
@@ -24,6 +26,7 @@ import { encodeSplit } from '../../../ts/proto/split-record.js';
 import { openStorage, RECORD_HEADER_BYTES, RECORD_KINDS, type Storage } from '../../../ts/storage/index.js';
 import { eraft } from '../../support/cli.js';
 import { TEST_TIMEOUT_MS, withTempDir } from '../../support/directories.js';
+import { assertMentions } from '../../support/messages.js';
 
 type Path = (name: string) => string;
 const REVISIONS_SKIPPED = 2 ** 32;
@@ -301,27 +304,30 @@ recoveryTest('a directory of another cluster or history is refused, even with fo
   assert.equal(directories.length, 2);
 });
 
-recoveryTest('an unusable directory is reported and skipped, unless it is to receive the result', async (path) => {
+recoveryTest('an unusable directory is skipped only with force, and cannot receive the result', async (path) => {
   const [dir, noIdentity, noStore] = [path('dir'), path('no-identity'), path('no-store')];
   await put(dir, { a: '1' });
   for (const to of [noIdentity, noStore]) copy(dir, to);
   overwrite(join(noIdentity, 'identity'), 20);
   rmSync(join(noStore, 'store', 'CURRENT'));
   mkdirSync(path('empty'));
-  const unusable = [path('absent'), path('empty'), noIdentity, noStore];
+  writeFileSync(path('file'), '');
+  const unusable = [path('absent'), path('empty'), path('file'), noIdentity, noStore];
 
   const plan = await recover({ dir, from: unusable, dryRun: true });
-  assert.deepEqual([plan.skipped.map(({ dir }) => dir), plan.problems], [unusable, []]);
+  assert.deepEqual(plan.skipped.map(({ dir }) => dir).sort(), unusable.toSorted());
+  for (const other of unusable) await assert.rejects(recover({ dir, from: [other] }), { code: 'ERAFT_CONFIG' }, other);
   assert.deepEqual(readdirSync(path('empty')), []);
   await assert.rejects(recover({ dir: noIdentity, from: [dir], force: true }), { code: 'ERAFT_DATA_DAMAGED' });
   // The identity is all that the receiving directory must contribute.
-  await recover({ dir: noStore, from: [dir] });
+  await recover({ dir: noStore, from: [dir], force: true });
   assert.deepEqual(await contentsOf(noStore), { a: '1' });
 });
 
-recoveryTest('a replica with an unreadable row is passed over', async (path) => {
+recoveryTest('a replica with an unreadable row is passed over, and named if it is the only one', async (path) => {
   const [dir, intact] = [path('dir'), path('intact')];
   const values = Array.from({ length: 2_000 }, (_, i) => createHash('sha256').update(`${i}`).digest('hex'));
+  await withStore(dir, (store) => store.cluster.split('x', { force: true }));
   await withStore(dir, (store) => Promise.all(values.map((value) => store.put(value, value))));
   copy(dir, intact);
   const tables = readdirSync(join(dir, 'store'))
@@ -330,8 +336,82 @@ recoveryTest('a replica with an unreadable row is passed over', async (path) => 
   const [largest = ''] = tables.sort((a, b) => statSync(b).size - statSync(a).size);
   overwrite(largest, Math.floor(statSync(largest).size / 2));
 
-  assert.deepEqual(sourcesOf(await recover({ dir, from: [intact] })), [['', intact, 'current']]);
+  const { problems } = await recover({ dir, dryRun: true });
+  assertMentions(problems.find((problem) => problem.includes('shard 2')) ?? '', largest);
+  assert.deepEqual(sourcesOf(await recover({ dir, from: [intact] }))[0], ['', intact, 'current']);
   assert.equal((await withStore(dir, (store) => store.getMany(values))).filter(Boolean).length, values.length);
+});
+
+recoveryTest('a shard of which only a tombstone is left shows that its ancestor is outdated', async (path) => {
+  const [dir, other] = [path('dir'), path('other')];
+  await withStore(dir, (store) => store.cluster.split('f', { force: true }));
+  copy(dir, other);
+  await withStore(other, (store) => store.cluster.split('m', { force: true }));
+  for (const group of [3, 4]) await removeShard(other, group);
+  const { problems } = await recover({ dir, from: [other], dryRun: true });
+  assert.equal(problems.length, 1);
+  assertMentions(problems.join(), 'shard 4', other);
+});
+
+const VERDICTS = {
+  diverged: { checkedAtMs: 1, diverged: [1], isDisputed: false },
+  disputed: { checkedAtMs: 1, diverged: [], isDisputed: true },
+};
+
+for (const [name, verdict] of Object.entries(VERDICTS))
+  recoveryTest(`a ${name} shard needs force`, async (path) => {
+    const dir = path('dir');
+    await withStore(dir, (store) => store.cluster.split('m', { force: true }));
+    await append(dir, 2, RECORD_KINDS.conf, encodeGroupConf({ ...initialConf([1]), verdict }));
+    await assert.rejects(recover({ dir }), { code: 'ERAFT_CONFIG' });
+    const { problems } = await recover({ dir, force: true });
+    assert.equal(problems.length, 1);
+    assertMentions(problems.join(), 'shard 2', dir);
+  });
+
+recoveryTest('a write-protected directory without a lock file is read, and does not change', async (path) => {
+  const [dir, other] = [path('dir'), path('other')];
+  await put(dir, { a: 'old' });
+  copy(dir, other);
+  await put(other, { a: 'new' });
+  rmSync(join(other, 'LOCK'));
+  execFileSync('chmod', ['-R', 'a-w', other]);
+  const before = fingerprint(other);
+  // Root could write to the copies whatever their modes, so those are checked.
+  const confirm = (): boolean => {
+    const copies = join(dir, 'recovery-inspection');
+    assert.equal(`${execFileSync('find', [copies, '!', '-perm', '-u+w'])}`, '');
+    return true;
+  };
+  await Store.recover({ dir, from: [other], confirm }).finally(() => execFileSync('chmod', ['-R', 'u+w', other]));
+  assert.deepEqual([await contentsOf(dir), fingerprint(other)], [{ a: 'new' }, before]);
+});
+
+recoveryTest('a directory that the recovery would delete is refused', async (path) => {
+  const dir = path('dir');
+  await put(dir, { a: '1' });
+  for (const name of ['recovery-inspection/node-2', 'recovering', 'recovered/node-2']) {
+    await put(join(dir, name), { a: '2' });
+    const before = fingerprint(dir);
+    await assert.rejects(recover({ dir, from: [join(dir, name)], force: true }), { code: 'ERAFT_CONFIG' }, name);
+    assert.deepEqual(fingerprint(dir), before);
+  }
+});
+
+recoveryTest('a recovered directory takes further data only once its old data is moved back', async (path) => {
+  const [dir, late, started] = [path('dir'), path('late'), path('started')];
+  await put(dir, { a: 'old' });
+  copy(dir, late);
+  await put(late, { a: 'late' });
+  await recover({ dir });
+  copy(dir, started);
+  await put(started, { a: 'of the new cluster' });
+  await assert.rejects(recover({ dir, from: [started] }), { code: 'ERAFT_CONFIG' });
+
+  renameSync(dir, path('first'));
+  renameSync(join(path('first'), 'before-recovery'), dir);
+  await recover({ dir, from: [late] });
+  assert.deepEqual(await contentsOf(dir), { a: 'late' });
 });
 
 const LOG_LOSSES: Readonly<Record<string, (dir: string) => unknown>> = {
@@ -348,7 +428,7 @@ const LOG_LOSSES: Readonly<Record<string, (dir: string) => unknown>> = {
 };
 
 for (const [name, damage] of Object.entries(LOG_LOSSES))
-  recoveryTest(`a directory with ${name} can receive the result, and is a source with force`, async (path) => {
+  recoveryTest(`a directory with ${name} needs force, and can then be a source or receive the result`, async (path) => {
     const [older, damaged, intact] = [path('older'), path('damaged'), path('intact')];
     await withStore(older, (store) => store.cluster.split('m', { force: true }));
     await put(older, { a: 'old' });
@@ -362,7 +442,9 @@ for (const [name, damage] of Object.entries(LOG_LOSSES))
     await assert.rejects(recover({ dir: older, from: [damaged] }), { code: 'ERAFT_DATA_DAMAGED' });
     await recover({ dir: older, from: [damaged], force: true });
     assert.deepEqual([await contentsOf(older), fingerprint(damaged)], [{ a: 'new' }, before]);
-    const { directories } = await recover({ dir: damaged, from: [intact] });
+    // The lost entries may have been the newest, even though the other directory's replicas are chosen.
+    await assert.rejects(recover({ dir: intact, from: [damaged] }), { code: 'ERAFT_DATA_DAMAGED' });
+    const { directories } = await recover({ dir: damaged, from: [intact], force: true });
     assert.deepEqual(
       directories.map(({ logDamage }) => logDamage !== null),
       [true, false],

@@ -27,6 +27,8 @@ interface ReplicaSpec {
   /** The ranges that splits in the log hand over, by the index before the split. */
   readonly splitOff?: Readonly<Record<number, string>>;
   readonly members?: readonly number[];
+  /** The members of an earlier configuration in the log, to which `diverged` applies too. */
+  readonly earlierMembers?: readonly number[];
   readonly hasConf?: boolean;
   readonly diverged?: readonly number[];
   readonly isDamaged?: boolean;
@@ -51,7 +53,10 @@ function replica(nodeId: number, group: number, spec: ReplicaSpec): SurvivingRep
   } = spec;
   const at = (index: number): LogPosition => ({ index, term: Number(log[index - 1] ?? 0) });
   const retained = [...log].map((_, i) => at(i + 1)).slice(compacted);
-  const conf = { ...initialConf(members), verdict: { checkedAtMs: 0, diverged, isDisputed: false } };
+  const confOf = (ids: readonly number[]) => ({
+    ...initialConf(ids),
+    verdict: { checkedAtMs: 0, diverged: diverged.filter((id) => ids.includes(id)), isDisputed: false },
+  });
   const state = {
     group,
     ...at(stateIndex),
@@ -69,8 +74,8 @@ function replica(nodeId: number, group: number, spec: ReplicaSpec): SurvivingRep
       last: at(log.length),
       commit,
       termStarts: [at(compacted), ...retained],
-      conf,
-      hasConf: spec.hasConf ?? true,
+      conf: confOf(members),
+      confs: spec.hasConf === false ? [] : [spec.earlierMembers ?? members, members].map(confOf),
     },
     state: keys === undefined ? undefined : state,
     logDamage: spec.isDamaged ? 'damaged' : undefined,
@@ -223,6 +228,32 @@ const CHOICES: readonly (readonly [name: string, replicas: SurvivingReplica[], e
     [replica(1, 2, { log: '111', keys: '-' }), replica(2, 2, { log: '11', keys: '-', diverged: [1] })],
     ['- node 1 shard 2 up to 3'],
   ],
+  [
+    'a replica stays diverged after its removal, if its own log has the verdict',
+    [
+      replica(1, 2, { log: '111', keys: '-', earlierMembers: NODES, members: [2, 3], diverged: [1] }),
+      replica(2, 2, { log: '1', keys: '-' }),
+    ],
+    ['- node 2 shard 2 up to 1, behind'],
+  ],
+  [
+    'a replica stays diverged after its removal, if a shorter log has the verdict',
+    [replica(1, 2, { log: '111', keys: '-', members: [2, 3] }), replica(2, 2, { log: '11', keys: '-', diverged: [1] })],
+    ['- node 2 shard 2 up to 2, behind'],
+  ],
+  [
+    'a replica stays diverged after the loss of its log, if a shorter log has the verdict',
+    [
+      replica(1, 2, { log: '111', compacted: 3, keys: '-', hasConf: false, isDamaged: true }),
+      replica(2, 2, { log: '11', keys: '-', diverged: [1] }),
+    ],
+    ['- node 2 shard 2 up to 2, behind'],
+  ],
+  [
+    'a replaced entry of a higher term does not withdraw a verdict',
+    [replica(1, 2, { log: '13', keys: '-' }), replica(2, 2, { log: '122', commit: 3, diverged: [1] })],
+    ['- node 1 shard 2 up to 2, behind, diverged'],
+  ],
 ];
 
 for (const [name, replicas, expected] of CHOICES)
@@ -250,6 +281,14 @@ test("the cluster's members come from the newest log that has a configuration, e
     replica(3, META_GROUP, { log: '111', members: [1, 2, 3, 4] }),
   ]);
   assert.deepEqual([...(conf?.members.keys() ?? [])], [1, 2, 3, 4]);
+});
+
+test("the cluster's members do not come from a replaced entry of a higher term", () => {
+  const conf = latestMetaConf([
+    replica(1, META_GROUP, { log: '13', members: [1, 2] }),
+    replica(2, META_GROUP, { log: '122', commit: 3 }),
+  ]);
+  assert.deepEqual([...(conf?.members.keys() ?? [])], NODES);
 });
 
 const HISTORIES: readonly (readonly [name: string, a: ReplicaSpec, b: ReplicaSpec, isConflict: boolean])[] = [

@@ -1,7 +1,7 @@
 //! Describes what each replica in a surviving data directory can contribute to an unsafe recovery
 //! (`unsafe_recovery.rs`).
 
-use super::cause::Cause;
+use super::damage::DamageFile;
 use super::error::EngineError;
 use super::groups::META_GROUP;
 use super::handle::Engine;
@@ -28,7 +28,8 @@ pub struct SurvivingState {
     pub checksums: Vec<u32>,
 }
 
-/// Returns the state of each replica that has one, and whose rows can all be read. Blocks.
+/// Returns the state of each replica that has one, and whose rows can all be read. The first
+/// damage that it finds becomes the `reason` of the engine's damage record. Blocks.
 ///
 /// `engine` must be a disposable copy of the directory. Its compactions stop, because their output
 /// would only use disk space.
@@ -40,7 +41,7 @@ pub fn surviving_states(engine: &Engine) -> Result<Vec<SurvivingState>, EngineEr
         store.stop_compactions();
         let mut states = Vec::new();
         for replica in engine.recovered() {
-            if has_readable_state(&store, replica)? {
+            if has_readable_state(&store, &core.store.damage, replica)? {
                 states.push(state_after_log(&core.wal, &store, replica)?);
             }
         }
@@ -48,7 +49,11 @@ pub fn surviving_states(engine: &Engine) -> Result<Vec<SurvivingState>, EngineEr
     })?
 }
 
-fn has_readable_state(store: &Store, replica: &GroupRecovery) -> Result<bool, EngineError> {
+fn has_readable_state(
+    store: &Store,
+    damage: &DamageFile,
+    replica: &GroupRecovery,
+) -> Result<bool, EngineError> {
     let log = &replica.log;
     let Some(mut export) = store.export(log.group) else {
         // The meta group starts empty, so all of its data may be in the log.
@@ -57,7 +62,7 @@ fn has_readable_state(store: &Store, replica: &GroupRecovery) -> Result<bool, En
     };
     let visited = export.visit_rows(&mut |_, _| false);
     match visited.map_err(EngineError::from) {
-        Err(error) if error.cause == Some(Cause::StoreDamaged) => Ok(false),
+        Err(error) if damage.report(&error, |_| ()) => Ok(false),
         is_complete => is_complete,
     }
 }

@@ -82,8 +82,13 @@ pub fn recover_data_dir(
     let identity = require_identity(fs, dir)?;
     let old_data_dir = dir.join(dir_swap::OLD_DATA_DIR);
     // Detect a repeated recovery. A directory that an earlier recovery built has the old data
-    // set aside, and is `uninitialized` until its node first votes.
-    if identity.uninitialized && identity.origin_id.is_some() && exists(fs, &old_data_dir)? {
+    // set aside, and is `uninitialized` until its node first votes. A source with another identity
+    // may have later data.
+    let is_own = |source: &RecoverySource| {
+        source.engine.with_core(|core| *core.identity.lock()) == Ok(identity)
+    };
+    let is_repeated = identity.uninitialized && identity.origin_id.is_some();
+    if is_repeated && sources.iter().all(is_own) && exists(fs, &old_data_dir)? {
         return Ok(old_data_dir); // nothing left to do
     }
     let floor = AppliedPosition {
