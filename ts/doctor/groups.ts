@@ -271,7 +271,7 @@ function* checkReplicationLag(node: NodeStatus, allGroups: readonly GroupHealth[
         : `node ${id} is behind in ${formatIdList('shard', idsOf(behind))}`,
     explanation: `${problem ?? 'it was unreachable for a while, or its disk or network cannot keep up with the write load'}.`,
     remedy:
-      'Do not stop another node until this one has caught up. If the lag does not shrink, check its disk, or raise `--catch-up-bytes-per-second-max`.',
+      'Do not stop another node until this one has caught up. If the lag does not shrink, check its disk, or raise `--catch-up-bytes-per-second-max`. If its log does not advance at all, it may have lost acknowledged entries, as after the restore of a volume snapshot. Then replace it.',
   };
 }
 
