@@ -4,7 +4,8 @@
 // Each ping of a node carries a *durable position*: an entry that is both committed and on its disk, in the replica
 // that it wrote to last. Peers keep the latest position in memory, and return it in their next hello. A node that lacks
 // this entry stops for good (rollback.ts). One position is enough, because a rollback always loses the latest write.
-// The rollback goes undetected if those peers have restarted, or if the copy predates that replica.
+// The rollback goes undetected if those peers have restarted, if the copy predates that replica, or if it lacks only
+// what was written after the last ping.
 //
 // SAFETY: an intact node is never taken for a copy.
 // Claim:   a replica's log ends before a position that it has reported only if the replica has lost data.
