@@ -116,6 +116,7 @@ export async function describeRecovery(
     ...checkAllShardsHaveState(survivors),
     ...sorted.flatMap((range) => checkIsCurrent(`the keys ${formatRange(range.keys)}`, range)),
     ...checkIsCurrent('the users', meta),
+    ...survivors.flatMap((survivor) => checkTombstones(survivor, sorted)),
     ...[meta, ...sorted].flatMap(checkVerdict),
     ...directories.flatMap(checkLogIsIntact),
     ...survivors.flatMap((survivor) => checkUsersFile(survivor, meta)),
@@ -161,6 +162,16 @@ function checkAllShardsHaveState(survivors: readonly Survivor[]): string[] {
         return `the keys of shard ${known.group} are missing or outdated, because its replica in ${dir} ${cause}`;
       }),
   );
+}
+
+/** A source whose configuration still has a removed replica has missed that removal, and all later writes. */
+function checkTombstones({ dir, storage }: Survivor, sources: readonly SourceReplica[]): string[] {
+  const removedIds = new Map(storage.tombstones().map(({ group, replicaId }) => [group, replicaId]));
+  return sources
+    .filter(({ replica: { group, log } }) => log.conf.members.has(removedIds.get(group) ?? 0))
+    .map(
+      ({ replica }) => `shard ${replica.group} of ${replica.dir} is outdated: it has missed a move away from ${dir}`,
+    );
 }
 
 function checkIsCurrent(subject: string, { replica: { group, dir }, outdated }: SourceReplica): string[] {

@@ -65,8 +65,9 @@ async function edit(dir: string, change: (storage: Storage) => void): Promise<vo
   await storage.close();
 }
 
-function removeShard(dir: string, group: number): Promise<void> {
-  return edit(dir, (storage) => storage.removeReplica(group, /* replicaId */ 1, /* tag */ 1));
+/** All copies of a store list replica 1 as a member. With another `replicaId`, they seem to know of the removal. */
+function removeShard(dir: string, group: number, replicaId = 2): Promise<void> {
+  return edit(dir, (storage) => storage.removeReplica(group, replicaId, /* tag */ 1));
 }
 
 /** Appends an entry without commands to the group's log. It is neither committed nor applied. */
@@ -287,7 +288,7 @@ recoveryTest('a directory of another cluster or history is refused, even with fo
   await put(dir, { a: '1' });
   await withStore(dir, (store) => writeFile(path('backup'), store.backup()));
   assert.equal((await eraft(['restore', path('backup'), '--dir', path('restored')])).code, 0);
-  await put(path('stranger'), { a: '1' });
+  await put(path('foreign'), { a: '1' });
   for (const to of [recovered, fork]) copy(dir, to);
   await recover({ dir: recovered });
   // Both continue in the same term, with entries of the same size.
@@ -295,7 +296,7 @@ recoveryTest('a directory of another cluster or history is refused, even with fo
   await put(fork, { a: '3', b: '3' });
 
   const before = fingerprint(dir);
-  for (const other of [path('stranger'), path('restored'), recovered, fork])
+  for (const other of [path('foreign'), path('restored'), recovered, fork])
     await assert.rejects(recover({ dir, from: [other], force: true }), { code: 'ERAFT_DATA_MISMATCH' }, other);
   // A repeated recovery must not report success for a directory that it has not read.
   await assert.rejects(recover({ dir: recovered, from: [dir] }), { code: 'ERAFT_DATA_MISMATCH' });
@@ -342,15 +343,16 @@ recoveryTest('a replica with an unreadable row is passed over, and named if it i
   assert.equal((await withStore(dir, (store) => store.getMany(values))).filter(Boolean).length, values.length);
 });
 
-recoveryTest('a shard of which only a tombstone is left shows that its ancestor is outdated', async (path) => {
+recoveryTest('tombstones show that a replica has missed a split or a move', async (path) => {
   const [dir, other] = [path('dir'), path('other')];
   await withStore(dir, (store) => store.cluster.split('f', { force: true }));
   copy(dir, other);
   await withStore(other, (store) => store.cluster.split('m', { force: true }));
-  for (const group of [3, 4]) await removeShard(other, group);
+  for (const group of [3, 4]) await removeShard(other, group, /* replicaId */ 1);
   const { problems } = await recover({ dir, from: [other], dryRun: true });
-  assert.equal(problems.length, 1);
-  assertMentions(problems.join(), 'shard 4', other);
+  assert.equal(problems.length, 2);
+  assertMentions(problems[0] ?? '', 'shard 4', other);
+  assertMentions(problems[1] ?? '', 'shard 3', dir, other);
 });
 
 const VERDICTS = {
