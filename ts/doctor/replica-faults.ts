@@ -80,7 +80,7 @@ export function blockedMoveFinding(shards: readonly GroupHealth[], nodes: readon
   return {
     code: 'shards-moving',
     severity: 'warning',
-    summary: `moves to ${formatIdList('node', idsOf(blocked))} wait for ${stoppedShards}`,
+    summary: `moves to ${formatIdList('node', idsOf(blocked))} may be waiting for ${stoppedShards}`,
     explanation: `an outdated copy of the keys must be deleted first. It is kept while no replica of ${stoppedShards} is running, because it may be the last one.`,
     remedy: `Start a node of ${stoppedShards}, or give the moving shards other nodes with \`eraft shard move\`. If no such node can start, ${RECOVERY_ADVICE}`,
   };
