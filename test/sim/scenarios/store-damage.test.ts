@@ -294,21 +294,25 @@ for (const [splits, group] of [
     }
   });
 
-test('a failed discard is not repeated once a leader has contradicted a committed entry', async () => {
+test('a conflict that is found between two attempts to discard the store is kept, and so is the log', async () => {
   await using harness = await open(7319);
-  harness.sim.node(3).hasAlteredData = true;
+  harness.sim.ignoreViolations(); // The conflict is forged, and the simulator does not see the failed attempts.
   const { damage: store, snapshots } = harness.sim.node(3).storage ?? assert.fail();
   // A read of an unknown stream supplies the error response.
   const discards = mock.method(store, 'discardStore', (tag: number) => snapshots.readStream(999, tag));
   damageAndRead(harness, 3);
   await harness.runUntil(() => discards.mock.callCount() > 1, 'a second attempt', REPAIR_TIMEOUT_MS);
-  const { term, commitIndex, damage } = replicaOf(harness, 3);
+  const { term, commitIndex, lastIndex, damage } = replicaOf(harness, 3);
   damage.checkLeaderEntry(/* leader */ 1, /* leaderTerm */ term + 1, commitIndex, /* the entry's term */ term + 1);
   await harness.runFor(1_000);
   discards.mock.restore();
-  await harness.runFor(LONG_WAIT_MS);
-  assert.equal(damage.state.kind, 'conflict');
-  assert.notEqual(store.record().reason, null);
+  for (let ms = 0; ms < LONG_WAIT_MS; ms += 500) {
+    assert.equal(damage.state.kind, 'conflict');
+    await harness.runUntilDone(harness.textKv.increment('2'));
+    await harness.runFor(500);
+  }
+  assert.equal(replicaOf(harness, 3).lastIndex, lastIndex);
+  assert.ok((await findings(harness)).includes('critical committed-entries-lost'));
 });
 
 /** What the quorum that has lost 20 entries does before the node that has them returns. */

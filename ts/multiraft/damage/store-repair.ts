@@ -197,10 +197,9 @@ export class StoreRepair {
   }
 
   #discard(phase: Phase & { kind: 'discarding' }): void {
-    // A failed attempt may have deleted files, so it is repeated without new confirmations. But since then, a replica
-    // may have found a conflict. It may also have state again, because a store that is only stale accepts snapshots.
+    // A store that is only stale still accepts snapshots, so a replica may have state again since the last attempt.
     const replicas = this.#options.replicas();
-    if (replicas.some((replica) => replica.isInstallingSnapshot || replica.damage.hasConflict)) return;
+    if (replicas.some((replica) => replica.isInstallingSnapshot)) return;
     for (const replica of replicas) loseState(replica);
     phase.isSubmitted = true;
     const tag = this.#options.tags.register((error) => {
@@ -277,8 +276,15 @@ function hasHadState({ groupId, lastIndex }: Replica): boolean {
   return groupId === META_GROUP || lastIndex > 0;
 }
 
+/**
+ * A conflict that is found after the decision does not stop the discard, because the log still has every entry after
+ * the confirmed copy. But the conflict must outlast it, or a snapshot would replace that log.
+ */
 function loseState(replica: Replica): void {
-  if (hasHadState(replica)) replica.damage.setState({ kind: 'missing', lastIndex: replica.lastIndex });
+  const { damage, lastIndex } = replica;
+  const { state } = damage;
+  if (hasHadState(replica)) damage.setState({ kind: 'missing', lastIndex });
+  if (state.kind === 'conflict') damage.setState(state);
 }
 
 function isMissing({ damage }: Replica): boolean {
