@@ -119,7 +119,7 @@ fn rebuild_split_child(
     if is_replayable(child) || store.is_discarded(child.group) {
         return Ok(false);
     }
-    let Some(parent) = logs.iter().find(|log| contains_split(wal, log, child)) else {
+    let Some(parent) = find_parent(wal, logs, child)? else {
         return Ok(false);
     };
     // The parent may itself be the child of an earlier split. The recursion ends because each step
@@ -136,17 +136,29 @@ fn rebuild_split_child(
     Ok(is_replayable(child))
 }
 
-/// Returns true if `parent`'s log contains the split entry after which `child`'s log starts.
-fn contains_split(wal: &Wal, parent: &GroupState, child: &GroupState) -> bool {
+/// Returns the log that contains the split entry after which `child`'s log starts.
+///
+/// An I/O error fails the start. Without its parent, the child would make the store look damaged.
+fn find_parent<'a>(
+    wal: &Wal,
+    logs: &'a [GroupState],
+    child: &GroupState,
+) -> Result<Option<&'a GroupState>, EngineError> {
     let index = child.compacted_index;
-    if index <= parent.compacted_index || index > parent.last_index {
-        return false;
+    let has_index = |log: &&GroupState| log.compacted_index < index && index <= log.last_index;
+    for log in logs.iter().filter(has_index) {
+        // A byte limit of 0 still reads one entry.
+        match wal.read(log.group, index, index, 0) {
+            Ok(entry) if is_split_of(child, &entry) => return Ok(Some(log)),
+            Err(error @ WalError::Io { .. }) => return Err(error.into()),
+            _ => {}
+        }
     }
-    // A byte limit of 0 still reads one entry.
-    let Ok(bytes) = wal.read(parent.group, index, index, 0) else {
-        return false;
-    };
-    record::parse_trusted(&bytes).is_ok_and(|record| {
+    Ok(None)
+}
+
+fn is_split_of(child: &GroupState, entry: &[u8]) -> bool {
+    record::parse_trusted(entry).is_ok_and(|record| {
         let header = record.header();
         (header.kind, header.term) == (KIND_SPLIT, child.compacted_term)
             && Split::decode(record.payload()).is_some_and(|split| split.group == child.group)

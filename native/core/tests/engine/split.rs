@@ -223,6 +223,30 @@ fn splits_survive_an_io_error_at_any_operation() {
 }
 
 #[test]
+fn an_io_error_while_a_start_repeats_the_splits_is_not_taken_for_damage() {
+    let crashed_dir = || {
+        let dir = new_dir().with_store_rebuild();
+        let engine = dir.open();
+        SplitScenario::without_flushes()
+            .run(&engine, &mut BTreeMap::new())
+            .unwrap();
+        engine.cut_power(/* seed */ 1);
+        drop(engine);
+        dir.lose_unsynced_writes(/* seed */ 1);
+        dir
+    };
+    let dir = crashed_dir();
+    for operation in 1..=dir.count_file_operations(|| drop(dir.open())) {
+        let dir = crashed_dir();
+        dir.fail_nth_file_operation_from_now(operation, Fault::Error);
+        match dir.try_open() {
+            Ok(engine) => assert!(!is_store_damaged(&engine), "at operation {operation}"),
+            Err(error) => assert_eq!(error.code, ErrorCode::Io, "at operation {operation}"),
+        }
+    }
+}
+
+#[test]
 fn a_child_log_without_a_matching_split_is_rejected() {
     let engine = new_dir().open();
     run_group_1_up_to(
