@@ -95,7 +95,7 @@ function* checkEndpoints({ status, probes }: CheckInput): Generator<Finding> {
         summary: `${address} belongs to another cluster`,
         explanation: `it is in cluster ${probedStatus.clusterId}, not ${status.clusterId}. Clients that connect to it see different data.`,
         remedy:
-          'Correct `--endpoints`. If that node should be a member, back up its data, then start it with an empty data directory and `--join`.',
+          'Correct `--endpoints`. After a recovery or a restore, either cluster may be the new one: stop the nodes of the old one, and ignore its other findings. Otherwise, if that node should be a member, back up its data, then start it with an empty data directory and `--join`.',
       };
     } else if (failure !== undefined && !status.nodes.some((node) => node.address === address)) {
       yield {

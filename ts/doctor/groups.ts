@@ -64,7 +64,7 @@ export const checkGroups: Check = function* ({ status, reachableNodes, nodesWith
 
 function restoreNodesRemedy(missing: readonly number[]): string {
   const dataLossAdvice =
-    'Only if those nodes are permanently lost, or have stopped with ERAFT_LOG_LOST, restore a backup, or run `eraft recover --dry-run` to see what can be recovered. Keep their data directories, which may have the last copy of a shard.';
+    'Only if those nodes are permanently lost, or have stopped with ERAFT_LOG_LOST, restore a backup, or recover from the surviving nodes (docs/how-to/operate/quorum-loss.md). Keep their data directories, which may have the last copy of a shard.';
   return `Start eraft on ${formatIdList('node', missing)}. If it is already running, run \`eraft doctor\` there to check for a network partition. ${dataLossAdvice}`;
 }
 

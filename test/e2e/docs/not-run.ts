@@ -83,7 +83,7 @@ export const NOT_RUN: readonly SkippedCommand[] = [
     check: (name, version) => assert.equal(packageJson.peerDependencies[name], `^${version}`),
   },
   {
-    pattern: /^systemctl (?:start|stop|restart|enable --now) (\w+)$/,
+    pattern: /^systemctl (?:start|stop|restart|(?:en|dis)able --now) (\w+)$/,
     reason: 'it needs systemd as the init process; the doc test runs the command line of the unit instead',
     // `readText` throws if the unit file does not exist.
     check: (unit) => readText(`deploy/systemd/${unit}.service`),

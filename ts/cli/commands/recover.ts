@@ -58,7 +58,7 @@ This creates a new cluster from the replicas above:
 - Writes that these replicas had not received are lost, even if they were acknowledged.
 - Writes that were never acknowledged may appear.
 - The most recent cross-shard transactions may be only partly applied. In a backup, every transaction is complete.
-- The other nodes of the old cluster cannot be part of the new one. Make sure that they are all stopped.
+- The other nodes of the old cluster cannot be part of the new one. Make sure that none can start again.
 - Applications must create new clients.
 `;
 
