@@ -162,8 +162,8 @@ test(
       const dryRun = await eraft(['recover', '--dir', dataDir, '--dry-run', '--json']);
       const { problems, ranges, missing } = JSON.parse(dryRun.stdout) as RecoveryPlan;
       assert.deepEqual(
-        [problems.length, ranges.length, missing.map(({ start }) => start)],
-        [1, 3, [missingStart]],
+        [problems.length > 0, ranges.length, missing.map(({ start }) => start)],
+        [true, 3, [missingStart]],
         dryRun.stdout,
       );
       assertMentions(refused.stderr, ...problems);

@@ -92,7 +92,7 @@ test('after the feature level rises, the old version is rejected at startup, whe
     assert.match(`${peerError.code} ${peerError.reason}`, /^ERAFT_VERSION .*\b99\.0\.0\b/);
   }
   await restart(sim, 1, NEXT_BUILD);
-  sim.runUntil(() => featureLevel(sim, 1) === NEW_LEVEL, 'node 1 to learn the feature level');
+  assert.equal(sim.node(1).hasDetectedRollback, true);
 });
 
 test('a version that requires a higher feature level than the active one is rejected', async () => {
