@@ -189,7 +189,8 @@ export class RemoteService implements ListenerService {
   /** A jump of the local wall clock counts only once the Raft thread has accepted it. */
   get #estimatedUnixMs(): number {
     const { access, readAt } = this.#state;
-    const extrapolated = access.unixMs + this.#clock.now() - readAt;
+    // The offset between the clocks of two threads is only measured, so the difference can be slightly negative.
+    const extrapolated = access.unixMs + Math.max(0, this.#clock.now() - readAt);
     const local = Date.now();
     return Math.abs(local - extrapolated) <= WALL_CLOCK_TOLERANCE_MS ? local : Math.floor(extrapolated);
   }
