@@ -1,7 +1,7 @@
 // The web console's view of the cluster, polled from the node that served the page. If the node stops responding, the
 // last state is kept.
 import { useEffect, useRef, useState } from 'preact/hooks';
-import { type Diagnosis, diagnose } from '../doctor/diagnose.js';
+import { type Diagnosis, diagnoseStatus } from '../doctor/diagnose.js';
 import { appendTrendPoints, type TrendPoint } from '../doctor/trend.js';
 import type { ClusterEvent } from '../proto/events.js';
 import type { ClusterStatus } from '../proto/status.js';
@@ -81,7 +81,7 @@ async function fetchClusterState(previous: ClusterState, withShardUsage: boolean
       snapshot: {
         fetchedAt: new Date(),
         status,
-        diagnosis: withRecentCrashes(diagnose(status), crashes?.events, nowMs),
+        diagnosis: withRecentCrashes(diagnoseStatus(status), crashes?.events, nowMs),
         crashes,
         usage: computeUsage(previous.snapshot?.status, status),
         points: appendTrendPoints(points, newPoints),

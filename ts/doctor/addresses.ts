@@ -22,7 +22,6 @@ export const checkAddresses: Check = function* (input) {
     };
     return 'no node responds';
   }
-  yield* checkEndpoints(input);
   yield* checkAdvertisedAddresses(input);
   // Skip nodes that run with the wrong data directory (`identityMismatch`): groups.ts reports those.
   const checkedNodeIds = idsOf(reachableNodes.filter(({ role }) => role !== 'identityMismatch'));
@@ -86,7 +85,8 @@ function* checkSlowNetworks({ status, reachableNodes }: CheckInput): Generator<F
  * Reports probed addresses that belong to another cluster, and endpoints that do not respond and that no node
  * advertises.
  */
-function* checkEndpoints({ status, probes }: CheckInput): Generator<Finding> {
+export function* checkEndpoints({ status, probes, reachableNodes }: CheckInput): Generator<Finding> {
+  if (reachableNodes.length === 0) return;
   for (const { address, status: probedStatus, failure } of probes.filter(({ isTlsFailure }) => !isTlsFailure)) {
     if (probedStatus !== undefined && probedStatus.clusterId !== null && probedStatus.clusterId !== status.clusterId) {
       yield {

@@ -2,13 +2,14 @@
 import { DAY_MS, formatCount, formatDuration, formatIdList } from '../base/format.js';
 import type { NodeStatus } from '../proto/status.js';
 import { LOCAL_ADDRESS } from './addresses.js';
-import { type Check, type Finding, idsOf } from './finding.js';
+import { type Check, type CheckInput, type Finding, idsOf } from './finding.js';
 
 /** Most automated certificate authorities renew 30 days before expiry, so this warns only after a missed renewal. */
 const EXPIRY_WARNING_MS = 21 * DAY_MS;
 const EXPIRY_CRITICAL_MS = 3 * DAY_MS;
 
-export const checkCertificates: Check = function* ({ reachableNodes, nodesWithVitals, probes }) {
+/** Reports the probes whose TLS handshake has failed. */
+export function* checkHandshakes({ probes }: CheckInput): Generator<Finding> {
   for (const { address, failure } of probes.filter(({ isTlsFailure }) => isTlsFailure)) {
     yield {
       code: 'tls-failed',
@@ -19,6 +20,9 @@ export const checkCertificates: Check = function* ({ reachableNodes, nodesWithVi
         "If your `--tls-ca` is correct, create a new certificate with `eraft cert node ID HOST --force`, and replace the node's certificate files.",
     };
   }
+}
+
+export const checkCertificates: Check = function* ({ reachableNodes, nodesWithVitals }) {
   yield* clientCertFindings(reachableNodes.filter(({ address }) => address !== undefined));
   const tlsNodes = nodesWithVitals.flatMap(({ id, tls, vitals }) =>
     tls ? [{ id, ...tls, remainingMs: Date.parse(tls.expiresAt) - vitals.timeMs }] : [],

@@ -8,8 +8,8 @@
 
 import { checkBackup } from '../backup/doctor.js';
 import type { ClusterStatus } from '../proto/status.js';
-import { checkAddresses } from './addresses.js';
-import { checkCertificates } from './certificates.js';
+import { checkAddresses, checkEndpoints } from './addresses.js';
+import { checkCertificates, checkHandshakes } from './certificates.js';
 import { checkConsistency } from './consistency.js';
 import type { Check, CheckInput, Finding, Probe, Severity } from './finding.js';
 import { checkGroups, checkNodes } from './groups.js';
@@ -55,14 +55,32 @@ export const EMPTY_STATUS: ClusterStatus = { clusterId: null, leader: null, node
 /**
  * Runs all checks.
  *
- * @param probes - The results of querying each address directly. The web console cannot do that, and passes none.
+ * @param probes - The results of querying each address directly.
  */
 export function diagnose(status: ClusterStatus, probes: readonly Probe[] = []): Diagnosis {
+  const certificates = precededBy(checkHandshakes, checkCertificates);
+  const addresses = precededBy(checkEndpoints, checkAddresses);
+  return runChecks({ ...CHECKS, certificates, addresses }, status, probes);
+}
+
+/** Like {@link diagnose} without probes, which the web console cannot make. Its bundle then omits their checks. */
+export function diagnoseStatus(status: ClusterStatus): Diagnosis {
+  return runChecks(CHECKS, status, []);
+}
+
+function precededBy(first: (input: CheckInput) => Generator<Finding>, check: Check): Check {
+  return function* (input) {
+    yield* first(input);
+    return yield* check(input);
+  };
+}
+
+function runChecks(clusterChecks: Record<string, Check>, status: ClusterStatus, probes: readonly Probe[]): Diagnosis {
   const reachableNodes = status.nodes.filter(({ reachable }) => reachable);
   const nodesWithVitals = reachableNodes.flatMap(({ vitals, ...node }) =>
     vitals === undefined ? [] : [{ ...node, vitals }],
   );
-  const checks = status.backup === undefined ? CHECKS : { ...CHECKS, backup: checkBackup };
+  const checks = status.backup === undefined ? clusterChecks : { ...clusterChecks, backup: checkBackup };
   const results = Object.entries(checks).map(([name, check]) =>
     runCheck(name, check, { status, probes, reachableNodes, nodesWithVitals }),
   );
