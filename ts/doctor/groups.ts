@@ -224,8 +224,7 @@ function unreachableNodeFinding({ id }: NodeStatus, { reachableNodes }: CheckInp
 }
 
 const REMEDY_BY_ROLE: Partial<Record<NodeRole, string>> = {
-  failed:
-    'Read the log of the node and check its disk, then restart it. After ERAFT_LOG_LOST, replace it instead, and keep its data directory while any shard lacks a quorum.',
+  failed: `Read the log of the node and check its disk, then restart it. If it has stopped with ERAFT_LOG_LOST, replace it. ${KEEP_DIRECTORY_ADVICE}`,
   identityMismatch:
     'Put the original data directory back, never a copy. If it is lost, start a node with a new id and `--join`, and run `eraft node replace`.',
   removed: 'Stop the node. Delete its data directory only if all shards are available.',
@@ -271,7 +270,7 @@ function* checkReplicationLag(node: NodeStatus, allGroups: readonly GroupHealth[
         : `node ${id} is behind in ${formatIdList('shard', idsOf(behind))}`,
     explanation: `${problem ?? 'it was unreachable for a while, or its disk or network cannot keep up with the write load'}.`,
     remedy:
-      'Do not stop another node until this one has caught up. If the lag does not shrink, check its disk, or raise `--catch-up-bytes-per-second-max`. If its log does not advance at all, it may have lost acknowledged entries, as after the restore of a volume snapshot. Then replace it.',
+      'Do not stop another node until this one has caught up. If the lag does not shrink, check its disk, or raise `--catch-up-bytes-per-second-max`. If its log does not advance at all, it may have lost entries: replace it.',
   };
 }
 
@@ -286,6 +285,6 @@ function unreadableSnapshotFinding({ id, snapshotReadErrors: errors = [] }: Node
     severity: 'warning',
     summary: `node ${id} cannot read a snapshot of ${formatIdList('shard', shards)}`,
     explanation: `${formatIdList('node', receivers)} cannot catch up until a transfer succeeds. The last error in shard ${first.shard} was: ${first.message}.`,
-    remedy: `Fix the cause on node ${id}, which keeps trying. If it leads the shard, you can instead choose another leader that is up to date, with \`${leadCommand}\`.`,
+    remedy: `Fix the cause on node ${id}, which keeps trying. If it leads the shard, you can choose another leader with \`${leadCommand}\`.`,
   };
 }

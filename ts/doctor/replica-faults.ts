@@ -81,8 +81,8 @@ export function blockedMoveFinding(shards: readonly GroupHealth[], nodes: readon
     code: 'shards-moving',
     severity: 'warning',
     summary: `moves to ${formatIdList('node', idsOf(blocked))} may be waiting for ${stoppedShards}`,
-    explanation: `an outdated copy of the keys must be deleted first. It is kept while no replica of ${stoppedShards} is running, because it may be the last one.`,
-    remedy: `Start a node of ${stoppedShards}, or give the moving shards other nodes with \`eraft shard move\`. If no such node can start, ${RECOVERY_ADVICE}`,
+    explanation: `an older copy of the keys must be deleted first, but it may be the last copy of ${stoppedShards}.`,
+    remedy: `Start a node of ${stoppedShards}, or choose other nodes with \`eraft shard move\`. If neither is possible, ${RECOVERY_ADVICE}`,
   };
 }
 

@@ -81,5 +81,5 @@ export class ConsoleFiles {
 async function readAndCompress(path: string): Promise<LoadedFile> {
   const plain = await readFile(packageFile(`console${path}`));
   const etag = `W/"${createHash('sha256').update(plain).digest('hex').slice(0, 16)}"`;
-  return { plain, gzipped: await promisify(gzip)(plain), etag };
+  return { plain, gzipped: await promisify(gzip)(plain, { level: 9 }), etag };
 }
