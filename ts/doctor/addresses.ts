@@ -11,17 +11,7 @@ export const checkAddresses: Check = function* (input) {
   const { reachableNodes, probes } = input;
   // certificates.ts reports failed TLS handshakes.
   if (reachableNodes.length === 0 && probes.some(({ isTlsFailure }) => isTlsFailure)) return undefined;
-  if (reachableNodes.length === 0) {
-    yield {
-      code: 'no-response',
-      severity: 'critical',
-      summary: 'no node responds',
-      explanation: `${probes.map(({ address, failure }) => `${address}: ${failure}`).join('; ')}.`,
-      remedy:
-        'Start the nodes. If they are running, check `--endpoints` (the client port, 2460 by default), `--tls-ca` and the firewall.',
-    };
-    return 'no node responds';
-  }
+  if (reachableNodes.length === 0) return 'no node responds';
   yield* checkAdvertisedAddresses(input);
   // Skip nodes that run with the wrong data directory (`identityMismatch`): groups.ts reports those.
   const checkedNodeIds = idsOf(reachableNodes.filter(({ role }) => role !== 'identityMismatch'));
@@ -82,11 +72,22 @@ function* checkSlowNetworks({ status, reachableNodes }: CheckInput): Generator<F
 }
 
 /**
- * Reports probed addresses that belong to another cluster, and endpoints that do not respond and that no node
- * advertises.
+ * Reports that no node responds. Otherwise reports probed addresses that belong to another cluster, and endpoints that
+ * do not respond and that no node advertises.
  */
 export function* checkEndpoints({ status, probes, reachableNodes }: CheckInput): Generator<Finding> {
-  if (reachableNodes.length === 0) return;
+  if (reachableNodes.length === 0) {
+    if (probes.some(({ isTlsFailure }) => isTlsFailure)) return;
+    yield {
+      code: 'no-response',
+      severity: 'critical',
+      summary: 'no node responds',
+      explanation: `${probes.map(({ address, failure }) => `${address}: ${failure}`).join('; ')}.`,
+      remedy:
+        'Start the nodes. If they are running, check `--endpoints` (the client port, 2460 by default), `--tls-ca` and the firewall.',
+    };
+    return;
+  }
   for (const { address, status: probedStatus, failure } of probes.filter(({ isTlsFailure }) => !isTlsFailure)) {
     if (probedStatus !== undefined && probedStatus.clusterId !== null && probedStatus.clusterId !== status.clusterId) {
       yield {
