@@ -257,6 +257,7 @@ export class ReplicaDamage {
   // Claim:   a replica that notices this keeps its entries and its state, which may be the only copy of those writes.
   // Why:     from then on it drops all Raft messages, so it neither truncates its log nor installs a snapshot. It is
   //          not deleted when its group removes it, and the conflict is stored, so that a restart changes nothing.
+  // Assumes: no discard of the store has been decided yet. That discard continues, and only the entries are kept.
   // Tested:  test/sim/scenarios/store-damage.test.ts
   /** Stops this replica if the entry (`index`, `term`) in the log of `leader` contradicts a committed one. */
   checkLeaderEntry(leader: ReplicaId, leaderTerm: number, index: number, term: number): void {

@@ -277,8 +277,8 @@ function hasHadState({ groupId, lastIndex }: Replica): boolean {
 }
 
 /**
- * A conflict that is found after the decision does not stop the discard, because the log still has every entry after
- * the confirmed copy. But the conflict must outlast it, or a snapshot would replace that log.
+ * A conflict that is found after the decision does not stop the discard, which may have deleted files already. But the
+ * conflict must outlast it, or a snapshot would replace the log too.
  */
 function loseState(replica: Replica): void {
   const { damage, lastIndex } = replica;
