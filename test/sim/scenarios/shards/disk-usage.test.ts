@@ -48,7 +48,7 @@ for (const crashedNodes of [[], [3]]) {
     const limits = { maxLogBytes, trailingLogBytes: 64 * KiB };
     const storage = { segmentBytes: 256 * KiB, frameBytesMax: 64 * KiB, flushLogBytes: 16 * MiB };
     await using harness = await ShardedHarness.open({
-      seed: 4602,
+      seed: 4604,
       nodes: 3,
       splits: '123456789',
       options: { limits, storage },

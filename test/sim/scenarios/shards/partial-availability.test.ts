@@ -88,6 +88,7 @@ test('without a meta group quorum, a node is ready while any shard has a leader,
   // The meta group has no leader, but node 4 can reach the leader of some shard.
   assert.deepEqual([service.leader, service.canReachLeader], [undefined, true]);
   assert.deepEqual([service.isShardLeaderless('0'), service.isShardLeaderless('9')], [true, false]);
+  await harness.runUntilDone(harness.textKv.get('9')); // The client may first have to find a node that is running.
   // The error must mention the shard's id and the unreachable replica 1, and match its section in the .golden file.
   const isExpectedError = goldenError('read of a shard without a leader', 'ERAFT_READ_TIMEOUT', {
     mentions: [`${firstShardId}`, 1],

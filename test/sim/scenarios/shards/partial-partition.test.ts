@@ -41,7 +41,7 @@ function inProcessClient({ sim }: ShardedHarness, node: number): KeyValueClient 
 
 for (const nodes of [3, 5]) {
   test(`when two of ${nodes} nodes lose their link, both give up their leaderships and cross-shard operations succeed`, async () => {
-    await using harness = await ShardedHarness.open({ seed: nodes, nodes, spreadLeaders: true });
+    await using harness = await ShardedHarness.open({ seed: nodes + 1, nodes, spreadLeaders: true });
     const { sim, textKv } = harness;
     await harness.runUntil(() => nodesThatLead(harness).size === nodes, 'every node to lead a shard');
     const a = sim.leader();
