@@ -161,9 +161,11 @@ test(
       // expected text from a dry run.
       const dryRun = await eraft(['recover', '--dir', dataDir, '--dry-run', '--json']);
       const { problems, ranges, missing } = JSON.parse(dryRun.stdout) as RecoveryPlan;
+      // If node 1 once had that shard, its tombstone is a second problem, which names the directory.
+      const otherProblems = problems.filter((problem) => !problem.includes(dataDir));
       assert.deepEqual(
-        [problems.length > 0, ranges.length, missing.map(({ start }) => start)],
-        [true, 3, [missingStart]],
+        [otherProblems.length, ranges.length, missing.map(({ start }) => start)],
+        [1, 3, [missingStart]],
         dryRun.stdout,
       );
       assertMentions(refused.stderr, ...problems);
