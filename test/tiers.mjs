@@ -196,7 +196,7 @@ async function installForSlowTiers(tests) {
 /** The parts of the nightly tier. Each is also a tier, and a job of .github/workflows/nightly.yml. */
 const NIGHTLY_PARTS = {
   'nightly:all': (tests) => TIERS.all(tests),
-  'nightly:seeds': (tests) => tests.script('test:simulate', '--from', process.env.ERAFT_SEED, '--count', '500'),
+  'nightly:seeds': (tests) => tests.script('test:simulate', '--from', process.env.ERAFT_SEED, '--minutes', '120'),
   'nightly:files': (tests) => tests.files(filesOf('nightly')),
   async 'nightly:redis'(tests) {
     const options = { env: { ERAFT_PASSES: '100' }, timeout: 2 * 3_600_000 };

@@ -6,7 +6,7 @@ import { ProcessClock, type VirtualTime } from '../../ts/simulation/virtual-cloc
 import type { ClientNetwork, ClientProcess } from './client-network.js';
 import type { RunEvent } from './faults/context.js';
 import type { SimulatedNode } from './node.js';
-import type { RunOptions } from './options.js';
+import type { RunOptions } from './run-options.js';
 
 /** The dependencies that these workloads share. */
 export interface WorkloadDeps {

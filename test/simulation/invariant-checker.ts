@@ -31,9 +31,6 @@ export class Violation extends Error {
   }
 }
 
-/** The *deep checks* read the storage, so they are expensive. Only one in this many node checks includes them. */
-const DEEP_CHECK_INTERVAL = 64;
-
 export class InvariantChecker implements ReplicaObserver {
   /** The first violation, or null if there was none. */
   violation: Violation | null = null;
@@ -46,9 +43,12 @@ export class InvariantChecker implements ReplicaObserver {
   readonly #afterEventInvariants: ReturnType<typeof withHook<'afterEvent'>>;
   /** The nodes that ran since the last check, without duplicates. There is nearly always only one. */
   readonly #activeNodes: SimulatedNode[] = [];
+  readonly #deepCheckEvery: number;
   #checkCount = 0;
 
-  constructor() {
+  /** @param deepCheckEvery - One in this many node checks includes the expensive *deep checks*, which read the storage. */
+  constructor(deepCheckEvery = 64) {
+    this.#deepCheckEvery = deepCheckEvery;
     this.#clusterInvariants = CLUSTER_INVARIANTS.map((createInvariant) => createInvariant(this));
     this.#afterEventInvariants = withHook(this.#clusterInvariants, 'afterEvent');
     this.#metaGroup = this.#addGroup(META_GROUP, { origin: null, range: ALL_KEYS, committed: [] });
@@ -209,7 +209,7 @@ export class InvariantChecker implements ReplicaObserver {
       this.#groups.get(replica.group)?.afterEvent(replica);
       for (const invariant of this.#afterEventInvariants) invariant.afterEvent(replica);
     }
-    if (++this.#checkCount % DEEP_CHECK_INTERVAL === 0) this.#deepCheckNode(node);
+    if (++this.#checkCount % this.#deepCheckEvery === 0) this.#deepCheckNode(node);
   }
 
   /**

@@ -1,13 +1,13 @@
 // A worker process that runs the seeds which its parent (jobs.ts) sends to it.
 import { applySettings, drawOptions } from './options.js';
+import type { ProfileSeed } from './run-options.js';
 import { runSeed } from './run-seed.js';
 
-export interface Job {
-  readonly seed: number;
+export interface Job extends ProfileSeed {
   /** `name=value` overrides of the options that the seed determines. */
   readonly settings: readonly string[];
 }
 
-process.on('message', ({ seed, settings }: Job) => {
-  void runSeed(applySettings(drawOptions(seed), settings)).then((result) => process.send?.(result));
+process.on('message', ({ profile, seed, settings }: Job) => {
+  void runSeed(applySettings(drawOptions(seed, profile), settings)).then((result) => process.send?.(result));
 });

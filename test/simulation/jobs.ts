@@ -2,7 +2,9 @@
 // failed.
 import { type ChildProcess, fork } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
+import type { Job } from './job.js';
 import { applySettings, describeOptions, drawOptions } from './options.js';
+import type { ProfileSeed } from './run-options.js';
 import { type RunResult, replayCommand } from './run-seed.js';
 
 const WORKER_PATH = fileURLToPath(new URL('./job.js', import.meta.url));
@@ -23,7 +25,7 @@ export interface JobsOptions {
   /** `name=value` overrides of the run options, which are otherwise drawn at random from the seed. */
   readonly settings: readonly string[];
   /** Returns the next seed, or null if there are no more. */
-  readonly next: () => number | null;
+  readonly next: () => ProfileSeed | null;
   readonly onResult: (result: RunResult) => void;
 }
 
@@ -35,7 +37,7 @@ async function runWorker({ settings, next, onResult }: JobsOptions): Promise<voi
   let child: ChildProcess | null = null;
   for (let seed = next(); seed !== null; seed = next()) {
     child ??= fork(WORKER_PATH, { execArgv: WORKER_FLAGS });
-    const result = await runInWorker(child, seed, settings);
+    const result = await runInWorker(child, { ...seed, settings });
     // An empty hash (of the run's events) comes only from `workerFailure`: the worker hung or died, and must be
     // replaced.
     if (result.hash === '') {
@@ -47,7 +49,7 @@ async function runWorker({ settings, next, onResult }: JobsOptions): Promise<voi
   child?.disconnect();
 }
 
-function runInWorker(child: ChildProcess, seed: number, settings: readonly string[]): Promise<RunResult> {
+function runInWorker(child: ChildProcess, job: Job): Promise<RunResult> {
   return new Promise((resolve) => {
     const settle = (result: RunResult): void => {
       clearTimeout(timer);
@@ -55,21 +57,20 @@ function runInWorker(child: ChildProcess, seed: number, settings: readonly strin
       resolve(result);
     };
     const timer = setTimeout(
-      () => settle(workerFailure(seed, settings, `Watchdog: the run did not finish within ${WATCHDOG_MS} ms`)),
+      () => settle(workerFailure(job, `Watchdog: the run did not finish within ${WATCHDOG_MS} ms`)),
       WATCHDOG_MS,
     );
     child.on('message', (result) => settle(result as RunResult));
-    child.on('exit', (code, signal) =>
-      settle(workerFailure(seed, settings, `Process: the worker exited with ${signal ?? code}`)),
-    );
-    child.send({ seed, settings });
+    child.on('exit', (code, signal) => settle(workerFailure(job, `Process: the worker exited with ${signal ?? code}`)));
+    child.send(job);
   });
 }
 
 /** Returns the result for a worker that hung or died. Its empty `hash` tells `runWorker` to replace the worker. */
-function workerFailure(seed: number, settings: readonly string[], violation: string): RunResult {
-  const options = applySettings(drawOptions(seed), settings);
+function workerFailure({ profile, seed, settings }: Job, violation: string): RunResult {
+  const options = applySettings(drawOptions(seed, profile), settings);
   const counters = { events: 0, simulatedMs: 0, realMs: 0, cpuMs: 0, operations: 0, elections: 0, faults: 0 };
   const reproduction = { options: describeOptions(options), replay: replayCommand(options) };
-  return { seed, violation, details: '', ...reproduction, ...counters, crossShardCounts: {}, pairs: {}, hash: '' };
+  const coverage = { longOperations: 0, crossShardCounts: {}, pairs: {} };
+  return { profile, seed, violation, details: '', ...reproduction, ...counters, ...coverage, hash: '' };
 }

@@ -29,15 +29,13 @@ import { hasPendingVoteMove } from './members/pending-vote-moves.js';
 import type { PlacementChanger } from './members/placement-changer.js';
 import { watchForSlowLearner } from './members/slow-learners.js';
 import type { SimulatedNode } from './node.js';
-import type { RunOptions } from './options.js';
 import { type ProcessSupervisor, RESTART_MS } from './process-supervisor.js';
 import type { ReadinessCheck } from './readiness-check.js';
+import type { RunOptions } from './run-options.js';
 import type { ShardCopies } from './shard-copies.js';
 import type { TimeStepper } from './time-stepper.js';
 import type { WorkloadRunner } from './workload-runner.js';
 
-/** How long the clients keep running after the cluster has recovered. */
-const SERVE_MS = 3_000;
 /** Lagging replicas must apply this many entries per liveness timeout. */
 const CATCH_UP_ENTRIES_MIN = 200;
 /** If `appendBytesMax` exceeds this, replicas must catch up within one timeout. */
@@ -189,7 +187,7 @@ export class LivenessPhase {
     await stepper.runUntil('all split and move requests to finish', () => placementChanger.isIdle);
     await this.#awaitReplacementsUnderLoad();
     const succeededBefore = workloadRunner.succeeded;
-    await stepper.runFor(SERVE_MS);
+    await stepper.runFor(this.#deps.options.serveMs);
     if (keys.some(this.#isServed))
       await stepper.runUntil('any call to succeed', () => workloadRunner.succeeded > succeededBefore);
     workloadRunner.stopped = true;
@@ -234,6 +232,7 @@ export class LivenessPhase {
     // The invariant checks that are too expensive to run after every event.
     this.#deps.checker().runDeepChecks(this.#healthyMembers);
     await stepper.runUntilSettled('the final reads', workloadRunner.readAll(this.#isServed));
+    if (!this.#deps.options.checksReadiness) return;
     await this.#deps.readiness.run();
     if (this.#hasShards) await this.#checkReadinessDuringOutage();
   }

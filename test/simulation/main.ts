@@ -1,10 +1,13 @@
 // The simulator's command line. It runs one seed with detailed output, or many seeds in parallel.
+import { randomInt } from 'node:crypto';
 import { closeSync, openSync, writeSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
-import { Command, InvalidArgumentError } from 'commander';
+import { Command, InvalidArgumentError, Option } from 'commander';
 import { runJobs } from './jobs.js';
 import { applySettings, describeOptions, drawOptions } from './options.js';
 import { describePairs } from './overlaps/coverage.js';
+import { ProfileMix } from './profile-mix.js';
+import { DEFAULT_PROFILE, PROFILES, type Profile, type ProfileSeed } from './run-options.js';
 import { type RunResult, replayCommand, runSeed } from './run-seed.js';
 import { shrink } from './shrink.js';
 import { Summary } from './summary.js';
@@ -12,7 +15,8 @@ import { Summary } from './summary.js';
 /** The command-line flags. `createCommand` describes them. */
 interface Flags {
   readonly seed?: number;
-  readonly from: number;
+  readonly profile?: Profile;
+  readonly from?: number;
   readonly count: number;
   readonly minutes?: number;
   readonly jobs: number;
@@ -23,6 +27,9 @@ interface Flags {
 }
 
 const MINUTE = 60_000;
+const PROGRESS_INTERVAL_MS = 5 * MINUTE;
+/** The range of the first seed of a series that is limited by time. No test uses these seeds. */
+const FRESH_SEEDS = [1_000_000, 2 ** 30] as const;
 
 function parseNonNegativeInteger(text: string): number {
   const value = Number(text);
@@ -36,7 +43,12 @@ function createCommand(): Command {
       'Runs seeded cluster simulations in virtual time, and checks invariants, liveness and linearizability.',
     )
     .option('--seed <n>', 'run only this seed', parseNonNegativeInteger)
-    .option('--from <n>', 'the first seed to run', parseNonNegativeInteger, 1)
+    .addOption(
+      new Option('--profile <name>', `the kind of seeds (default: ${DEFAULT_PROFILE}; with --minutes, both)`).choices(
+        PROFILES,
+      ),
+    )
+    .option('--from <n>', 'the first seed to run (default: 1; with --minutes, a random one)', parseNonNegativeInteger)
     .option('--count <n>', 'the number of seeds to run', parseNonNegativeInteger, 200)
     .option('--minutes <n>', 'run seeds for this long, instead of a fixed count', parseNonNegativeInteger)
     .option('--jobs <n>', 'the number of worker processes', parseNonNegativeInteger, availableParallelism())
@@ -65,7 +77,7 @@ function print(text: string): void {
 
 async function runOne(flags: Flags, seed: number): Promise<number> {
   // The seed determines the simulation's options, and `--set` overrides some of them.
-  const options = applySettings(drawOptions(seed), flags.set);
+  const options = applySettings(drawOptions(seed, flags.profile), flags.set);
   print(describeOptions(options));
   const fileDescriptors: number[] = [];
   const openLineWriter = (path: string | undefined, terminator: string): ((line: string) => void) | null => {
@@ -100,28 +112,60 @@ function printFailure({ seed, violation, details, options, replay }: RunResult):
   print(`\nseed ${seed} failed: ${violation}\n${options}\n${details}\nreplay: ${replay}`);
 }
 
+/** A series of seeds. Each profile counts up from `from`. */
+class Series {
+  readonly from: number;
+  readonly #flags: Flags;
+  readonly #startedAt = Date.now();
+  readonly #mix = new ProfileMix();
+  readonly #started = new Map<Profile, number>();
+  readonly summaries = new Map<Profile, Summary>();
+
+  constructor(flags: Flags) {
+    this.#flags = flags;
+    this.from = flags.from ?? (flags.minutes === undefined ? 1 : randomInt(...FRESH_SEEDS));
+  }
+
+  /** Returns null once the count or the time is used up. */
+  next(): ProfileSeed | null {
+    const { minutes, count } = this.#flags;
+    const profile = this.#flags.profile ?? (minutes === undefined ? DEFAULT_PROFILE : this.#mix.next);
+    const started = this.#started.get(profile) ?? 0;
+    if (minutes === undefined ? started >= count : Date.now() >= this.#startedAt + minutes * MINUTE) return null;
+    this.#started.set(profile, started + 1);
+    return { profile, seed: this.from + started };
+  }
+
+  add(result: RunResult): void {
+    const summary = this.summaries.get(result.profile) ?? new Summary();
+    this.summaries.set(result.profile, summary);
+    summary.add(result);
+    this.#mix.add(result);
+  }
+}
+
+function printCounts({ summaries }: Series): void {
+  for (const [profile, { seeds, failures }] of summaries)
+    print(`${profile}: ${seeds - failures} seeds passed, ${failures} failed`);
+}
+
 async function runMany(flags: Flags): Promise<number> {
-  const deadline = flags.minutes === undefined ? Number.POSITIVE_INFINITY : Date.now() + flags.minutes * MINUTE;
-  const endSeed = flags.minutes === undefined ? flags.from + flags.count : Number.POSITIVE_INFINITY;
-  print(
-    `seeds from ${flags.from}${endSeed === Number.POSITIVE_INFINITY ? ` for ${flags.minutes} minutes` : ` to ${endSeed - 1}`}, ${flags.jobs} processes`,
-  );
-  let seed = flags.from;
-  let failures = 0;
-  const summary = new Summary();
+  const series = new Series(flags);
+  const length = flags.minutes === undefined ? `to ${series.from + flags.count - 1}` : `for ${flags.minutes} minutes`;
+  print(`seeds from ${series.from} ${length}, ${flags.jobs} processes`);
+  const progress = setInterval(() => printCounts(series), PROGRESS_INTERVAL_MS);
   await runJobs({
     jobs: flags.jobs,
     settings: flags.set,
-    next: () => (seed < endSeed && Date.now() < deadline ? seed++ : null),
+    next: () => series.next(),
     onResult: (result) => {
-      summary.add(result);
-      if (result.violation === null) return;
-      failures++;
-      printFailure(result);
+      series.add(result);
+      if (result.violation !== null) printFailure(result);
     },
   });
-  print(describePairs(summary.pairs));
-  print(summary.line);
-  print(`${summary.seeds - failures} seeds passed, ${failures} failed`);
-  return failures === 0 && summary.seeds > 0 ? 0 : 1;
+  clearInterval(progress);
+  for (const [profile, { pairs, line }] of series.summaries) print(`\n${profile}\n${describePairs(pairs)}\n${line}\n`);
+  printCounts(series);
+  const summaries = [...series.summaries.values()];
+  return summaries.length > 0 && summaries.every(({ failures }) => failures === 0) ? 0 : 1;
 }

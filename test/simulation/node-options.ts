@@ -2,7 +2,7 @@ import type { Labels } from '../../ts/base/labels.js';
 import { MiB } from '../../ts/base/limits.js';
 import type { KvNodeOptions } from '../../ts/kv/kv-node.js';
 import { SPARE_MACHINES } from './members/membership-changer.js';
-import type { RunOptions } from './options.js';
+import type { RunOptions } from './run-options.js';
 
 /** The token with which clients authenticate, unless they act as a user. Without access control, nodes ignore it. */
 export const ROOT_TOKEN = 'the-root-token-of-the-simulated-cluster';

@@ -1,160 +1,12 @@
-// The options of a simulated run, drawn from its seed. They are printed before the run, and `--set` overrides any of
+// Draws the options of a simulated run from its seed. They are printed before the run, and `--set` overrides any of
 // them to help isolate a failure. A run has two phases: the safety phase injects faults, and the liveness phase heals
 // them and checks that the cluster recovers.
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
 import { Prng } from '../../ts/simulation/prng.js';
+import { withControlPlaneProfile } from './control-plane.js';
 import { DAMAGE_FAULTS, FAULTS, type FaultName, OPT_IN_FAULTS, SHUTDOWN_FAULTS, SPACE_FAULTS } from './faults/names.js';
-import { ACTIVITIES, type Activity } from './overlaps/names.js';
-
-export interface RunOptions {
-  readonly seed: number;
-  readonly nodes: number;
-  /**
-   * The faults enabled in this run. Using a subset lets each fault also occur without the others. A fault that is
-   * listed twice occurs twice as often.
-   */
-  readonly faults: readonly FaultName[];
-  /** The operations and faults that are started during the phases of long operations. See overlaps/. */
-  readonly overlaps: readonly Activity[];
-  /** The mean additional time of an operation on a whole shard or store. See delayed-responses.ts. */
-  readonly bulkDelayMs: number;
-  /** The lowest number of replicas that a move or a change of the replica count asks for. */
-  readonly replicasMin: number;
-  /** If true, no fault is aimed at an operation while a member is down or paused, so that the others make progress. */
-  readonly serialOutages: boolean;
-  /** The duration of the safety phase, in which faults are injected. All times are virtual. */
-  readonly safetyMs: number;
-  /** The mean time between faults. */
-  readonly faultEveryMs: number;
-  /** The probability that a disk fault hits a node's start, which may be its first. See faults/start.ts. */
-  readonly startFaultRate: number;
-  /** If false, the liveness phase heals only a quorum, and the other nodes stay down. */
-  readonly healAll: boolean;
-  /** The mean time between membership changes. Zero disables them. */
-  readonly membershipEveryMs: number;
-  /** The mean time between shard splits and moves. Zero means that there is only one shard. */
-  readonly placementEveryMs: number;
-  /** If true, a run with shards begins by splitting at every key of the workload. */
-  readonly splitAllKeys: boolean;
-  /** How long the recovered cluster receives no requests, so that nodes sleep through ticks and leaders gather. */
-  readonly idleMs: number;
-  /**
-   * The thresholds for automatic splits: `splitSize` in bytes and `splitLoad` in operations per second. Zero
-   * disables either. They take effect only if `placementEveryMs` is positive.
-   */
-  readonly splitSize: number;
-  readonly splitLoad: number;
-  /** The number of zones, to which the machines are assigned in pairs. Zero means that nodes have no zone label. */
-  readonly zones: number;
-  /** Whether the node on the last spare machine has the label `vote=never`. */
-  readonly nonVotingMachine: boolean;
-  /** Whether clients also use watches, locks and keys with a TTL. */
-  readonly coordinationWorkload: boolean;
-  /**
-   * The initial duration of read leases, which changes during the run. Zero disables them. With leases, the nodes' clocks
-   * keep to the protocol's assumption: they do not jump, and their drift is limited.
-   */
-  readonly readLeaseMs: number;
-  /** Whether the listeners answer reads from the storage, under a lease or after a barrier, as listener threads do. */
-  readonly directReads: boolean;
-  /** Whether the cost budget changes while expensive scripts run. */
-  readonly budgetWorkload: boolean;
-  /** Whether clients must authenticate, and an administrator creates and revokes users. */
-  readonly accessControl: boolean;
-  /** Whether a client takes backups, some of which are restored after the run. */
-  readonly backupWorkload: boolean;
-  /** Whether the cluster is finally deleted and recreated at the same addresses, while the clients keep running. */
-  readonly recreateCluster: boolean;
-
-  /** The number of clients that use eraft's client library. */
-  readonly clients: number;
-  /** The number of HTTP clients, in addition to `clients`. */
-  readonly httpClients: number;
-  /** The number of Redis clients, which run their own workload. */
-  readonly redisClients: number;
-  /** The number of clients of a job queue that is made of Redis collections. */
-  readonly queueClients: number;
-  /** The number of concurrent callers per client. */
-  readonly callersPerClient: number;
-  /** The number of keys of each of the workload's three kinds: those that it overwrites, appends to and increments. */
-  readonly keys: number;
-  /** The mean pause between a caller's calls. */
-  readonly thinkMs: number;
-  /** The timeout of a client's call. */
-  readonly timeoutMs: number;
-  readonly valueBytes: number;
-  /** The fraction of operations that are reads. */
-  readonly readFraction: number;
-  /** The fraction of the client library's calls that are callback transactions. */
-  readonly callbackFraction: number;
-
-  readonly electionTimeoutMs: number;
-  readonly heartbeatIntervalMs: number;
-  /** The latency between nodes. `jitterMs` is its random variation. */
-  readonly latencyMs: number;
-  readonly jitterMs: number;
-  /** The probability that a message between nodes is lost. `duplication` and `reordering` are probabilities too. */
-  readonly loss: number;
-  readonly duplication: number;
-  readonly reordering: number;
-  readonly clientLatencyMs: number;
-  /** The maximum deviation of a clock's rate, as a fraction. */
-  readonly drift: number;
-  /** The typical duration of one step of the storage engine, such as a WAL write. */
-  readonly diskMs: number;
-
-  /** The options from here to `readSnapshotIdleMs` are passed to the storage engine. See ts/storage/options.ts. */
-  readonly segmentBytes: number;
-  readonly tailBytes: number;
-  readonly frameBytesMax: number;
-  readonly queueBytesMax: number;
-  readonly flushLogBytes: number;
-  readonly inlineBytesMax: number;
-  readonly resultsBytesMax: number;
-  readonly readSnapshotsMax: number;
-  readonly readSnapshotIdleMs: number;
-
-  /**
-   * The size of the table of client sessions. A full table evicts a session for each new one. With a size below 2,
-   * clients make no progress.
-   */
-  readonly sessionsMax: number;
-  /**
-   * The log size that triggers compaction. Logs are compacted in whole WAL segments, so a value far
-   * below `segmentBytes` compacts after every segment. For this and the following node limits, see
-   * ts/multiraft/options.ts.
-   */
-  readonly maxLogBytes: number;
-  /** If true, the limit on the log follows the size of the store, from 1 byte up to `maxLogBytes`. */
-  readonly logFollowsData: boolean;
-  readonly trailingLogBytes: number;
-  readonly snapshotBytesPerSecondMax: number;
-  readonly snapshotStreamsMax: number;
-  readonly inflightMessagesMax: number;
-  readonly inflightBytesMax: number;
-  readonly appendBytesMax: number;
-  readonly uncommittedBytesMax: number;
-  readonly applyLagBytesMax: number;
-  readonly applyIdleMs: number;
-  /**
-   * How long a node must be unreachable before its shards and its vote are moved. In runs with shards it exceeds the
-   * length of a run, unless overridden.
-   */
-  readonly replaceAfterMs: number;
-  readonly autopilotDelayMs: number;
-  /** The interval of the background consistency checks, or 0 to disable them. */
-  readonly checkIntervalMs: number;
-  readonly proposalFramesMax: number;
-  readonly readFramesMax: number;
-  readonly waitingFramesMax: number;
-  readonly forwardFramesMax: number;
-  /** The limit on pending write requests per client connection. The same limit applies separately to read requests. */
-  readonly inflightBatchesMax: number;
-  /** The number of commands that a client may queue. */
-  readonly clientQueueCommandsMax: number;
-  /** When a client has more unread response bytes than this, the server pauses its requests. */
-  readonly pauseBytes: number;
-}
+import { ACTIVITIES } from './overlaps/names.js';
+import { DEFAULT_PROFILE, type Profile, type RunOptions } from './run-options.js';
 
 /**
  * Keeps so many groups busy that each node lengthens the delay before it applies entries (ts/multiraft/log/applier.ts).
@@ -176,10 +28,12 @@ const MANY_BUSY_GROUPS = {
 
 export const READ_LEASE_DURATIONS_MS = [50, 200, 500, 500, 2_000];
 
-/** Three of any ten consecutive seeds make long operations overlap, so that even a short series has its share. */
-export function drawOptions(seed: number): RunOptions {
+export function drawOptions(seed: number, profile: Profile = DEFAULT_PROFILE): RunOptions {
   const options = drawOptionsWithoutOverlaps(seed);
-  return seed % 10 >= 7 ? withOverlaps(options, new Prng(seed, 'overlaps')) : options;
+  const prng = new Prng(seed, 'overlaps');
+  if (profile === 'control-plane') return withControlPlaneProfile(withOverlaps(options, prng));
+  // Three of any ten consecutive seeds make long operations overlap, so that even a short series has its share.
+  return seed % 10 >= 7 ? withOverlaps(options, prng) : options;
 }
 
 /** Such a run has shards and enough nodes to move them. Fewer calls and heartbeats keep its cost that of other runs. */
@@ -228,6 +82,7 @@ export function drawOptionsWithoutOverlaps(seed: number): RunOptions {
   const nodes = prng.pick([1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]);
   const faults = addIndependentFaults(drawFaults(prng), new Prng(seed, 'shutdowns'));
   return {
+    profile: DEFAULT_PROFILE,
     seed,
     nodes,
     faults,
@@ -237,6 +92,7 @@ export function drawOptionsWithoutOverlaps(seed: number): RunOptions {
     serialOutages: false,
     // Runs with shards are shorter, because they have several times as many events per second.
     safetyMs: Math.round(prng.between(14_000, 30_000) * (placementEveryMs > 0 ? 0.6 : 1)),
+    firstFaultMs: 0,
     faultEveryMs: Math.round(prng.between(250, 1_200)),
     startFaultRate: faults.length === 0 ? 0 : new Prng(seed, 'starts').pick([0, 0.1, 0.3]),
     healAll: prng.chance(0.7),
@@ -254,6 +110,10 @@ export function drawOptionsWithoutOverlaps(seed: number): RunOptions {
     callbackFraction: new Prng(seed, 'callbacks').pick([0, 0.02, 0.05]),
     ...drawWorkloads(new Prng(seed, 'workloads')),
     recreateCluster: prng.chance(0.15) && membershipEveryMs === 0,
+    serveMs: 3_000,
+    checksReadiness: true,
+    deepCheckEvery: 64,
+    observeEveryMs: 10,
     ...drawAutopilot(new Prng(seed, 'autopilot'), placementEveryMs > 0),
     ...drawClients(prng),
     heartbeatIntervalMs,
@@ -446,9 +306,9 @@ export function describeOptions(options: RunOptions): string {
     .join(' ');
 }
 
-/** Returns the `name=value` settings in which `options` differ from those that their seed draws. */
+/** Returns the `name=value` settings in which `options` differ from those that their seed and profile draw. */
 export function overridesOf(options: RunOptions): string[] {
-  const drawn = drawOptions(options.seed);
+  const drawn = drawOptions(options.seed, options.profile);
   return Object.entries(options)
     .filter(([name, value]) => String(value) !== String(drawn[name as keyof RunOptions]))
     .map(([name, value]) => `${name}=${value}`);

@@ -6,14 +6,14 @@ import type { CrossShardCounts } from './cross-shard-counts.js';
 import type { RunEvent } from './faults/context.js';
 import { checkHistory, describe } from './linearizability/index.js';
 import { checkShardedHistory } from './linearizability/shards.js';
-import { describeOptions, overridesOf, type RunOptions } from './options.js';
+import { describeOptions, overridesOf } from './options.js';
 import type { PairCounts } from './overlaps/coverage.js';
 import { checkRestore, checkRestorePoints } from './restore-check.js';
+import { DEFAULT_PROFILE, type ProfileSeed, type RunOptions } from './run-options.js';
 import { type ClusterHistory, Simulation, type SimulationOutcome } from './simulation.js';
 
 /** The report of a run. It is plain data, so that a worker can send it to its parent process. */
-export interface RunResult {
-  readonly seed: number;
+export interface RunResult extends ProfileSeed {
   /** One line that starts with the name of the violated invariant. Null if the run passed. */
   readonly violation: string | null;
   /** Further information about the violation, such as a stack trace or the related operations. */
@@ -32,6 +32,8 @@ export interface RunResult {
   readonly elections: number;
   /** The number of injected faults. */
   readonly faults: number;
+  /** The number of snapshots, joint configurations, splits and rebuilds that began while faults were injected. */
+  readonly longOperations: number;
   /** Counts of the run's cross-shard activity. */
   readonly crossShardCounts: CrossShardCounts;
   /** How often each operation or fault started during each phase of a long operation. */
@@ -66,13 +68,15 @@ export async function runSeed(options: RunOptions, hooks: RunHooks = {}): Promis
     // The restore checks run nodes and clients too.
     const lateViolation = verdict.violation === null ? simulation.checker.violation : null;
     const { violation, details } = checkPanics() ?? (lateViolation === null ? verdict : verdictOf(lateViolation));
-    const { events, simulatedMs, operations, elections, faults, crossShardCounts, pairs, hash } = outcome;
+    const { events, simulatedMs, operations, elections, faults, longOperations, crossShardCounts, pairs, hash } =
+      outcome;
     const reproduction = { options: describeOptions(options), replay: replayCommand(options) };
     const realMs = performance.now() - started;
     const { user, system } = process.cpuUsage(cpuBefore);
     const cpuMs = (user + system) / 1_000;
-    const counters = { events, simulatedMs, realMs, cpuMs, operations, elections, faults, crossShardCounts };
-    return { seed: options.seed, violation, details, ...reproduction, ...counters, pairs, hash };
+    const counters = { events, simulatedMs, realMs, cpuMs, operations, elections, faults, longOperations };
+    const { profile, seed } = options;
+    return { profile, seed, violation, details, ...reproduction, ...counters, crossShardCounts, pairs, hash };
   } finally {
     process.off('unhandledRejection', onRejection);
     FAILED_ASSERTIONS.unsubscribe(onAssertion);
@@ -128,7 +132,8 @@ function checkLinearizability({ history, resolved, isSharded }: ClusterHistory):
 export function replayCommand(options: RunOptions): string {
   // The options that differ from those that the seed generates.
   const settings = overridesOf(options).map((setting) => ` --set '${setting}'`);
-  return `npm run test:simulate -- --seed ${options.seed}${settings.join('')}`;
+  const profile = options.profile === DEFAULT_PROFILE ? '' : ` --profile ${options.profile}`;
+  return `npm run test:simulate --${profile} --seed ${options.seed}${settings.join('')}`;
 }
 
 export function errorText(error: unknown): string {

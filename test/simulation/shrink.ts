@@ -1,6 +1,6 @@
 // Searches for simpler options with which a simulation of the same seed still violates the same invariant.
 import type { FaultName } from './faults/names.js';
-import type { RunOptions } from './options.js';
+import type { RunOptions } from './run-options.js';
 import { type RunResult, runSeed } from './run-seed.js';
 
 /** Returns the name of the violated invariant, or '' if the run passed. A violation reads `Name: details`. */

@@ -13,8 +13,8 @@
 // Each component draws from its own random generator, derived from the seed and a label. The labels ('weather',
 // 'caretaker' and so on) are arbitrary strings, but changing one changes every run.
 //
-// - main.ts, jobs.ts: the command line, and parallel runs of many seeds
-// - options.ts: the options that a seed determines
+// - main.ts, jobs.ts, profile-mix.ts: the command line, and parallel runs of many seeds
+// - run-options.ts, options.ts, control-plane.ts: the options that a seed and a profile determine
 // - cluster.ts, node.ts, disk.ts, process-supervisor.ts: the nodes, their disks and their processes
 // - client-network.ts, listeners.ts: the path from a client to a node
 // - workload-runner.ts, workload.ts, callback-transaction.ts, http-client.ts: the clients and their calls
@@ -63,7 +63,6 @@ import { PlacementChanger } from './members/placement-changer.js';
 import { CorruptingNetworkFaults } from './network-faults.js';
 import type { SimulatedNode } from './node.js';
 import { nodeLabels, nodeOptions, ROOT_TOKEN } from './node-options.js';
-import type { RunOptions } from './options.js';
 import { OutcomeResolver } from './outcome-resolver.js';
 import type { PairCounts } from './overlaps/coverage.js';
 import { kindOfFault } from './overlaps/names.js';
@@ -76,6 +75,7 @@ import { ProcessSupervisor } from './process-supervisor.js';
 import { QueueWorkload } from './queue-workload.js';
 import { ReadinessCheck } from './readiness-check.js';
 import { RedisWorkload } from './redis-workload.js';
+import type { RunOptions } from './run-options.js';
 import { ShardCopies } from './shard-copies.js';
 import { runRealTurn, TimeStepper } from './time-stepper.js';
 import { Workload, type WorkloadRequest } from './workload.js';
@@ -92,6 +92,7 @@ export interface SimulationOutcome {
   readonly operations: number;
   readonly elections: number;
   readonly faults: number;
+  readonly longOperations: number;
   /** Statistics on the operations that involved several shards. */
   readonly crossShardCounts: CrossShardCounts;
   /** How often each operation or fault started during each phase of a long operation. */
@@ -121,8 +122,6 @@ export interface ClusterHistory {
 const START_SPREAD_MS = 300;
 /** How long the simulator keeps splitting and moving shards in a recreated cluster. */
 const PLACEMENT_AFTER_RECREATION_MS = 5_000;
-/** The copies of shards and the phases of operations are observed this often, and after each line that a node logs. */
-const OBSERVATION_INTERVAL_MS = 10;
 /** The slowest clock then runs 80.2 % as fast as the fastest, just within what read leases assume. */
 const LEASE_DRIFT_MAX = 0.11;
 
@@ -146,7 +145,7 @@ export class Simulation implements SimulationContext {
   // The next four fields are replaced when the cluster is recreated.
   faultBudget: FaultBudget;
   history: HistoryRecorder;
-  checker = new InvariantChecker();
+  checker: InvariantChecker;
   #outcomeResolver: OutcomeResolver;
   readonly #histories: ClusterHistory[] = [];
   readonly #workload: Workload;
@@ -182,6 +181,7 @@ export class Simulation implements SimulationContext {
     writeHistoryLine?: (line: string) => void,
   ) {
     this.options = options;
+    this.checker = new InvariantChecker(options.deepCheckEvery);
     this.#outcomeResolver = new OutcomeResolver(options.sessionsMax);
     this.history = new HistoryRecorder(writeHistoryLine);
     this.prng = new Prng(options.seed, 'faults');
@@ -487,6 +487,7 @@ export class Simulation implements SimulationContext {
       operations: this.workloadRunner.succeeded,
       elections: this.#leaderTerms.size,
       faults: this.#injectedFaults.length,
+      longOperations: this.#overlaps.longOperations,
       crossShardCounts: this.#crossShardCounts,
       pairs: this.#overlaps.pairs,
       hash: this.trace.hash,
@@ -555,7 +556,7 @@ export class Simulation implements SimulationContext {
     await this.cluster.recreate();
     this.#accessWorkload.reset();
     this.history = new HistoryRecorder();
-    this.checker = new InvariantChecker();
+    this.checker = new InvariantChecker(this.options.deepCheckEvery);
     this.#attachChecker();
     this.#outcomeResolver = new OutcomeResolver(this.options.sessionsMax);
     this.faultBudget = this.#createFaultBudget();
@@ -593,7 +594,7 @@ export class Simulation implements SimulationContext {
 
   #observe(): void {
     const { nodes, checker } = this;
-    this.#nextObservationAt = this.now() + OBSERVATION_INTERVAL_MS;
+    this.#nextObservationAt = this.now() + this.options.observeEveryMs;
     for (const node of nodes) node.observeStore();
     // With a single shard, a wiped node keeps running for the whole run, unless a log is lost too.
     if (nodes.some(({ hasLostLog }) => hasLostLog)) this.#nodeReplacer.start();
@@ -659,7 +660,7 @@ export class Simulation implements SimulationContext {
   #scheduleNextFault(): void {
     this.schedule(this.prng.exponential(this.options.faultEveryMs), () => {
       if (this.isHealed) return;
-      this.injectFault(this.prng.pick(this.options.faults));
+      if (this.now() >= this.options.firstFaultMs) this.injectFault(this.prng.pick(this.options.faults));
       this.#scheduleNextFault();
     });
   }

@@ -14,12 +14,14 @@ const MEDIAN_MIN = { operations: 1_000, elections: 3, faults: 10 };
 export class Summary {
   /** The number of runs added. */
   seeds = 0;
+  failures = 0;
   readonly pairs: PairCounts = {};
   /** The number of simulator events that ran, over all runs. */
   #events = 0;
   #simulatedMs = 0;
   #realMs = 0;
   #cpuMs = 0;
+  #longOperations = 0;
   // These four arrays have one element per run, except that `#operations` omits some runs (see `add`).
   readonly #operations: number[] = [];
   readonly #elections: number[] = [];
@@ -28,21 +30,13 @@ export class Summary {
   readonly #crossShardCounts: CrossShardCounts = {};
   #slowest = { seed: 0, cpuMs: 0 };
 
-  add({
-    seed,
-    events,
-    simulatedMs,
-    realMs,
-    cpuMs,
-    operations,
-    elections,
-    faults,
-    crossShardCounts,
-    pairs,
-  }: RunResult): void {
+  add(result: RunResult): void {
+    const { seed, events, simulatedMs, realMs, cpuMs, operations, elections, faults, crossShardCounts, pairs } = result;
     addPairs(this.pairs, pairs);
     for (const kind of CROSS_SHARD_KINDS) addCount(this.#crossShardCounts, kind, crossShardCounts[kind] ?? 0);
     this.seeds++;
+    if (result.violation !== null) this.failures++;
+    this.#longOperations += result.longOperations;
     this.#cpuMsPerSeed.push(cpuMs);
     if (cpuMs > this.#slowest.cpuMs) this.#slowest = { seed, cpuMs };
     this.#events += events;
@@ -76,9 +70,9 @@ export class Summary {
   get line(): string {
     const [operations, elections, faults] = this.#medians;
     const simulated = `${perSecond(this.#simulatedMs / 1_000, this.#realMs)} simulated seconds per second per process`;
-    const speed = `${perSecond(this.#events, this.#cpuMs)} events per CPU second`;
+    const speed = `${perSecond(this.#events, this.#cpuMs)} events and ${((1_000 * this.#longOperations) / this.#cpuMs).toFixed(2)} long operations per CPU second`;
     const { seed, cpuMs } = this.#slowest;
-    const cost = `CPU time per seed: median ${seconds(medianOf(this.#cpuMsPerSeed))}, maximum ${seconds(cpuMs)} (seed ${seed})`;
+    const cost = `CPU time per seed: mean ${seconds(this.#cpuMs / this.seeds)}, median ${seconds(medianOf(this.#cpuMsPerSeed))}, maximum ${seconds(cpuMs)} (seed ${seed})`;
     const crossShard = CROSS_SHARD_KINDS.map((kind) => `${this.#crossShardCounts[kind] ?? 0} ${kind}`).join(', ');
     return `${simulated}, ${speed}; ${cost}; median per seed: ${operations} operations (seeds without cross-shard transactions), ${elections} elections, ${faults} faults; cross-shard totals: ${crossShard}`;
   }

@@ -14,7 +14,7 @@ import { Violation } from './invariant-checker.js';
 import type { HistoryRecorder, Output } from './linearizability/history.js';
 import { clientAddressOf } from './node.js';
 import { ROOT_TOKEN } from './node-options.js';
-import type { RunOptions } from './options.js';
+import type { RunOptions } from './run-options.js';
 import {
   type CallerState,
   maxRevisionOf,

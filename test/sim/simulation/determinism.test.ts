@@ -3,9 +3,13 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { runJobs } from '../../simulation/jobs.js';
 import { drawOptions } from '../../simulation/options.js';
+import type { ProfileSeed } from '../../simulation/run-options.js';
 import { type RunResult, runSeed } from '../../simulation/run-seed.js';
 
-const SEEDS = [3, 7, 12];
+const SEEDS: readonly ProfileSeed[] = [
+  ...[3, 7, 12].map((seed) => ({ profile: 'client-load', seed }) as const),
+  ...[1, 2, 4, 8].map((seed) => ({ profile: 'control-plane', seed }) as const),
+];
 
 /**
  * Returns the fields that must be equal in two runs of one seed. The last is a hash of the run's trace (all its
@@ -23,10 +27,10 @@ const fingerprint = ({ seed, violation, events, operations, elections, faults, h
 
 test('a seed produces the same trace in any process, and different seeds produce different traces', async () => {
   const inProcess: unknown[][] = [];
-  for (const seed of SEEDS) {
-    inProcess.push(fingerprint(await runSeed(drawOptions(seed))));
+  for (const { profile, seed } of SEEDS) {
+    inProcess.push(fingerprint(await runSeed(drawOptions(seed, profile))));
     assert.deepEqual(
-      fingerprint(await runSeed(drawOptions(seed))),
+      fingerprint(await runSeed(drawOptions(seed, profile))),
       inProcess.at(-1),
       `the second run of seed ${seed} differs from the first`,
     );
@@ -37,7 +41,7 @@ test('a seed produces the same trace in any process, and different seeds produce
   // Runs the seeds in two worker processes, without overriding any of their options.
   await runJobs({ jobs: 2, settings: [], next: () => remainingSeeds.shift() ?? null, onResult });
   assert.deepEqual(
-    SEEDS.map((seed) => inWorkers.get(seed)),
+    SEEDS.map(({ seed }) => inWorkers.get(seed)),
     inProcess,
   );
   assert.equal(new Set(inProcess.map((fields) => fields.at(-1))).size, SEEDS.length);

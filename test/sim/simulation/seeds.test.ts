@@ -1,20 +1,21 @@
 // Runs the simulator with many seeds. See test/simulation/simulation.ts.
 import assert from 'node:assert/strict';
 import { availableParallelism } from 'node:os';
-import { test } from 'node:test';
+import { type TestContext, test } from 'node:test';
 import { runJobs } from '../../simulation/jobs.js';
 import { describePairs, missingPairs } from '../../simulation/overlaps/coverage.js';
+import type { Profile } from '../../simulation/run-options.js';
 import type { RunResult } from '../../simulation/run-seed.js';
 import { Summary } from '../../simulation/summary.js';
 import { consecutiveSeeds } from '../../support/seeds.js';
 
-const SEEDS = 40;
 const FAILURES_MAX = 5;
 
-test(`${SEEDS} simulated clusters keep every invariant under faults, and recover`, async (t) => {
+/** Asserts that the first `count` seeds of the profile pass. */
+async function runSeeds(t: TestContext, profile: Profile, count: number): Promise<Summary> {
   const summary = new Summary();
   const failures: RunResult[] = [];
-  const remaining = consecutiveSeeds(SEEDS);
+  const remaining = consecutiveSeeds(count).map((seed) => ({ profile, seed }));
   await runJobs({
     jobs: availableParallelism(),
     settings: [],
@@ -31,7 +32,16 @@ test(`${SEEDS} simulated clusters keep every invariant under faults, and recover
       `seed ${failure.seed}: ${failure.violation}\n${failure.options}\n${failure.details}\nreplay: ${failure.replay}`,
   );
   assert.equal(failures.length, 0, reports.join('\n\n'));
-  assert.equal(summary.seeds, SEEDS);
+  assert.equal(summary.seeds, count);
+  return summary;
+}
+
+test('40 simulated clusters under client load keep every invariant under faults, and recover', async (t) => {
+  const summary = await runSeeds(t, 'client-load', 40);
   assert.equal(summary.coverageProblem, undefined);
   assert.deepEqual(missingPairs(summary.pairs), []);
+});
+
+test('100 simulated clusters keep every invariant while long operations overlap, and recover', async (t) => {
+  await runSeeds(t, 'control-plane', 100);
 });

@@ -5,7 +5,7 @@ import type { InjectedFault } from '../expected-failures.js';
 import type { FaultBudget } from '../fault-budget.js';
 import type { CorruptingNetworkFaults } from '../network-faults.js';
 import type { SimulatedNode } from '../node.js';
-import type { RunOptions } from '../options.js';
+import type { RunOptions } from '../run-options.js';
 import type { FaultName } from './names.js';
 
 /** An event that the simulator reports to a test, so that the test can check which situations a run reached. */

@@ -1,7 +1,7 @@
 // The liveness condition for the automatic movement of votes (ts/kv/admin/autopilot.ts).
 import type { Cluster } from '../cluster.js';
 import { pairsInOneZone } from '../invariants/vote-moves-are-justified.js';
-import type { RunOptions } from '../options.js';
+import type { RunOptions } from '../run-options.js';
 
 /**
  * Returns whether a healthy learner should still take over a vote: from a voter that is down, or to spread the votes

@@ -35,6 +35,13 @@ const FIRST_SPLIT_MS = 1_000;
 const DECOMMISSION_DELAY_MAX_MS = 5_000;
 /** How often each operation is chosen, both to start and to be disturbed. Those that delete data weigh most. */
 const WEIGHTS: Partial<Record<Activity, number>> = { rebuild: 4, move: 3, replacement: 3, split: 2, decommission: 2 };
+/** The phases whose beginnings measure how much of the control plane a run exercises. */
+const COUNTED_PHASES: readonly Phase[] = [
+  'snapshot/sending',
+  'move/joint',
+  'split/creating-replicas',
+  'rebuild/confirming',
+];
 
 export interface OverlapSchedulerDeps {
   readonly sim: SimulationContext;
@@ -54,6 +61,8 @@ function pauseAfter(activity: Activity): keyof typeof PAUSES_MS | undefined {
 
 export class OverlapScheduler {
   readonly pairs: PairCounts = {};
+  /** How many of `COUNTED_PHASES` have begun. */
+  longOperations = 0;
   readonly #deps: OverlapSchedulerDeps;
   #active = new Map<string, ActivePhase>();
   readonly #pausedUntil = new Map<Phase, number>();
@@ -99,6 +108,7 @@ export class OverlapScheduler {
     for (const [key, active] of this.#active) {
       if (previous.has(key)) continue;
       this.#deps.trace(`${key} begins`);
+      if (COUNTED_PHASES.includes(active.phase)) this.longOperations++;
       const operation = operationOf(active.phase);
       const isSame = (other: ActivePhase) => other.subject === active.subject && operationOf(other.phase) === operation;
       if (![...previous.values()].some(isSame)) this.#count(operation, [...previous.values()]);

@@ -1,0 +1,49 @@
+// The `control-plane` profile. Most faults of the product are in long operations, but most of the CPU time of a run
+// goes to its clients' calls and to its final checks. This profile keeps the operations, and little of the rest.
+import { KiB, LIMITS } from '../../ts/base/limits.js';
+import { Prng } from '../../ts/simulation/prng.js';
+import type { RunOptions } from './run-options.js';
+
+/** @param options - The options of a run in which long operations overlap. */
+export function withControlPlaneProfile(options: RunOptions): RunOptions {
+  const prng = new Prng(options.seed, 'control plane');
+  return {
+    ...options,
+    profile: 'control-plane',
+    ...drawLightLoad(prng),
+    // The logs stay short. Without these limits, they would never be compacted, and few replicas would need a snapshot.
+    ...(prng.chance(0.7) && { segmentBytes: 64 * KiB, maxLogBytes: 1, trailingLogBytes: 1 }),
+    snapshotStreamsMax: prng.pick([1, 2]),
+    safetyMs: prng.pick([12_000, 16_000]),
+    firstFaultMs: 2_000,
+    // The nodes that stay down return later, so keeping them down only adds a check.
+    healAll: prng.chance(0.1),
+    serveMs: 500,
+    checksReadiness: prng.chance(0.1),
+    deepCheckEvery: 512,
+    observeEveryMs: 50,
+  };
+}
+
+/** Two slow clients. Their few calls still show a lost write or a stale read. */
+function drawLightLoad(prng: Prng) {
+  return {
+    clients: 2,
+    callersPerClient: 1,
+    keys: 3,
+    thinkMs: prng.pick([500, 2_000]),
+    timeoutMs: 1_000,
+    valueBytes: 8,
+    readFraction: 0.2,
+    callbackFraction: 0,
+    httpClients: 0,
+    redisClients: 0,
+    sessionsMax: LIMITS.sessionsMax,
+    coordinationWorkload: false,
+    accessControl: false,
+    backupWorkload: false,
+    directReads: false,
+    readLeaseMs: 0,
+    checkIntervalMs: 0,
+  } satisfies Partial<RunOptions>;
+}
