@@ -472,16 +472,16 @@ export class Simulation implements SimulationContext {
     try {
       await this.#runPhases();
     } catch (error) {
-      violation = error instanceof Error ? error : new Error(String(error));
+      violation = this.checker.violation ?? (error instanceof Error ? error : new Error(String(error)));
       this.trace.log(`${violation.message}\n${this.cluster.describe()}`);
     }
     const { seed } = this.options;
     const [events, simulatedMs] = [time.eventsRun, time.now()];
-    await this.#close();
+    await this.#close(/* hasFailed */ violation !== null);
     this.#finishHistory();
     return {
       seed,
-      violation: this.checker.violation ?? violation,
+      violation: violation ?? this.checker.violation,
       events,
       simulatedMs,
       operations: this.workloadRunner.succeeded,
@@ -574,13 +574,14 @@ export class Simulation implements SimulationContext {
    * Shuts everything down. Advances virtual time briefly, so that the timers which clients and nodes need for closing
    * can fire.
    */
-  async #close(): Promise<void> {
+  async #close(hasFailed: boolean): Promise<void> {
     this.workloadRunner.stopped = true;
     this.#coordination.stop();
     this.#loops.stop();
-    await this.#membershipChanger.joiningNodes.cancelAll();
     const closing = this.workloadRunner.close();
-    for (let ms = 0; ms < 100; ms++) this.cluster.time.runTo(this.cluster.time.now() + 1);
+    // The nodes still commit and apply entries, so the checker must keep recording them.
+    if (!hasFailed) await this.#stepper.runFor(100).catch(this.#onUnexpectedError);
+    await this.#membershipChanger.joiningNodes.cancelAll();
     await runRealTurn();
     await this.cluster[Symbol.asyncDispose]();
     this.cluster.time.runTo(this.cluster.time.now() + 100);
