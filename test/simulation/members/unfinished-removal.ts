@@ -3,7 +3,9 @@
 // RemovalIsRemembered: once a committed configuration shows that the node is decommissioning, every later one does so
 // too or lacks the node, until the administrator cancels. After the faults are healed, a removal that nothing prevents
 // is not cancelled, so the run's liveness check fails unless the cluster finishes it.
-import { type GroupConf, isDecommissioning } from '../../../ts/proto/group-conf.js';
+import { describeToleranceLoss, faultToleranceOf } from '../../../ts/base/fault-tolerance.js';
+import type { Labels } from '../../../ts/base/labels.js';
+import { confStateOf, type GroupConf, isDecommissioning } from '../../../ts/proto/group-conf.js';
 import type { Prng } from '../../../ts/simulation/prng.js';
 import type { SimulationContext } from '../faults/context.js';
 import { sendMembershipRequest } from './admin-requests.js';
@@ -52,9 +54,41 @@ export function followRemoval({ sim, prng, fail, trace }: Deps, id: number, done
  * Returns whether nothing prevents the removal of node `id`. Returns false if the node may host a shard: its replicas
  * may have nowhere to go, because a node whose disk has failed receives none for longer than a run lasts.
  */
-function canFinish({ faultBudget }: SimulationContext, { members }: GroupConf, id: number): boolean {
+function canFinish({ faultBudget, cluster }: SimulationContext, conf: GroupConf, id: number): boolean {
+  const { members } = conf;
   const usable = faultBudget.intactNodes.filter((node) => node.running && node.labels.vote !== 'never');
   const replacement = members.get(id)?.decommission?.replacement ?? id;
   if (members.size === 1 || !members.has(replacement) || faultBudget.mayHostLiveShard(id)) return false;
-  return [...members.keys()].every((member) => usable.some((node) => node.id === member));
+  if (![...members.keys()].every((member) => usable.some((node) => node.id === member))) return false;
+  return !needsForce(conf, id, (member) => cluster.node(member).labels);
+}
+
+/**
+ * Returns whether the removal of node `id` must pause although all members are up: it is not forced, and the voters
+ * would survive fewer failures, whichever learners were promoted. Another change may have made that so since the
+ * removal was accepted. This does not ask the product, whose own reason for a pause may be wrong.
+ */
+export function needsForce(conf: GroupConf, id: number, labelsOf: (id: number) => Labels): boolean {
+  const { replacement, isForced = false } = conf.members.get(id)?.decommission ?? {};
+  const { voters, learners: allLearners } = confStateOf(conf);
+  const isReplacementLeaving = replacement !== undefined && isDecommissioning(conf, replacement);
+  if (!voters.includes(id) || (isForced && !isReplacementLeaving)) return false;
+  const staying = voters.filter((voter) => voter !== id);
+  const learners = allLearners.filter((learner) => !isDecommissioning(conf, learner));
+  const countMax = Math.min(conf.voters, staying.length + learners.length);
+  const oddCount = countMax % 2 === 1 ? countMax : countMax - 1;
+  const promotions =
+    replacement !== undefined && learners.includes(replacement)
+      ? [[replacement]]
+      : subsetsOf(learners, Math.max(0, oddCount - staying.length));
+  const toleranceOf = (ids: readonly number[]) =>
+    faultToleranceOf(ids.map((each) => ({ ...labelsOf(each), isUp: true })));
+  return promotions.every(
+    (promoted) => describeToleranceLoss(toleranceOf(voters), toleranceOf([...staying, ...promoted])) !== undefined,
+  );
+}
+
+function subsetsOf(ids: readonly number[], size: number): number[][] {
+  if (size === 0) return [[]];
+  return ids.flatMap((id, i) => subsetsOf(ids.slice(i + 1), size - 1).map((rest) => [id, ...rest]));
 }
