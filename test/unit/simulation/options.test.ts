@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DAMAGE_FAULTS, FAULTS, SHUTDOWN_FAULTS, SPACE_FAULTS } from '../../simulation/faults/names.js';
 import { applySettings, describeOptions, drawOptions, overridesOf } from '../../simulation/options.js';
+import { ProfileMix } from '../../simulation/profile-mix.js';
 import { replayCommand } from '../../simulation/run-seed.js';
 
 test('a seed determines all options, and the replay command includes the overrides', () => {
@@ -14,6 +15,23 @@ test('a seed determines all options, and the replay command includes the overrid
   assert.match(replayCommand(changed), /^npm run test:simulate -- --seed 17 .*--set 'faults=crash,pause'/);
   assert.equal(replayCommand(drawn), 'npm run test:simulate -- --seed 17');
   assert.match(describeOptions(changed), /seed=17 nodes=2 faults=crash,pause/);
+});
+
+test('the replay command names a profile that is not the default, and only the overrides of that profile', () => {
+  const options = applySettings(drawOptions(17, 'control-plane'), ['nodes=7']);
+  assert.equal(replayCommand(options), "npm run test:simulate -- --profile control-plane --seed 17 --set 'nodes=7'");
+});
+
+test('a mixed series gives control-plane seeds 70 % of the CPU time', () => {
+  const mix = new ProfileMix();
+  const spentMs = { 'client-load': 0, 'control-plane': 0 };
+  for (let i = 0; i < 1_000; i++) {
+    const profile = mix.next;
+    const cpuMs = profile === 'client-load' ? 6_000 : 1_000;
+    spentMs[profile] += cpuMs;
+    mix.add({ profile, cpuMs });
+  }
+  assert.equal((spentMs['control-plane'] / (spentMs['control-plane'] + spentMs['client-load'])).toFixed(2), '0.70');
 });
 
 test('an unknown option or an invalid value is rejected', () => {
