@@ -64,8 +64,13 @@ export class ShardCopies {
     return this.#holdersOf(group).filter(({ storeCondition }) => !storeCondition.hasDamagedFile);
   }
 
+  /** A node that was removed from the group and added again deletes its old replica, so that one does not count. */
   #holdersOf(group: GroupChecker): SimulatedNode[] {
-    return this.membersOf(group).filter((node) => this.#appliedIndexOf(group, node) !== undefined);
+    const isMember = (replica: TrackedReplica | undefined): boolean =>
+      replica === undefined || this.confOf(group)?.members.has(replica.id) === true;
+    return this.membersOf(group).filter(
+      (node) => isMember(node.tracker.find(group.group)) && this.#appliedIndexOf(group, node) !== undefined,
+    );
   }
 
   /** A node that has yet to apply the split which created the group has the group's state within that of the parent. */
