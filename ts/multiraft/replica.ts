@@ -679,6 +679,7 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   onChildCreated(hasCommitted: () => boolean): void {
     this.#splits.onChildCreated(hasCommitted);
+    this.needsControlTurn = true; // a peer's request creates the child outside a control turn
   }
 
   /**
