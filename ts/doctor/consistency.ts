@@ -65,6 +65,6 @@ function disputedFinding({ shard }: Mismatch): Finding {
     severity: 'critical',
     summary: `the replicas of shard ${shard} differ, and no quorum agrees`,
     explanation: 'it is unknown which data is right, so the replicas keep serving. Results may depend on the leader.',
-    remedy: `Start or remove any nodes that are down, and run \`eraft check\`. If there is still no quorum, make the node that you trust the leader, and run \`eraft shard rebuild ${shard} NODE --from LEADER\` for the others.`,
+    remedy: `Start any nodes that are down, and run \`eraft check\`. If there is still no quorum, make the node that you trust the leader, replace lost nodes, and run \`eraft shard rebuild ${shard} NODE --from LEADER\` for the others.`,
   };
 }

@@ -477,6 +477,33 @@ test('disputed shards are not rebalanced, which would copy one replica and delet
   await harness.runUntilDone(harness.cluster.move(2, [1, 2, 4]));
 });
 
+for (const departure of ['is lost', 'is removed'] as const) {
+  test(`if a node of a disputed shard ${departure}, its replica is replaced only from the leader that the operator chooses`, async () => {
+    await using harness = await open(7122, { nodes: 4, splits: '5', options: { limits: { replaceAfterMs: 2_000 } } });
+    const { cluster, sim } = harness;
+    const shard = shardOf(harness, '7');
+    const [bad = 0, good = 0, dead = 0] = sim.node(1).multiRaft?.shardMap.nodesOf(shard) ?? [];
+    const nodesOfShard = () => sim.node(good).multiRaft?.shardMap.nodesOf(shard) ?? [];
+    await harness.runUntilDone(cluster.lead(good));
+    await harness.runUntilDone(cluster.lead(bad, { shard }));
+    await harness.runUntilDone(cluster.release(shard));
+    alter(harness, bad, '7');
+    await harness.crash(dead);
+    assert.ok((await check(harness)).includes(`${shard} disputed`));
+    if (departure === 'is removed')
+      await assert.rejects(harness.runUntilDone(cluster.remove(dead, { timeoutMs: 3_000 })), {
+        code: 'ERAFT_TIMEOUT',
+        message: new RegExp(`eraft shard lead ${shard}`),
+      });
+    await harness.runFor(5_000);
+    assert.deepEqual(nodesOfShard(), [bad, good, dead]);
+    await harness.runUntilDone(cluster.lead(good, { shard }));
+    await harness.runUntil(() => !nodesOfShard().includes(dead), 'the replacement of the replica');
+    assert.ok((await check(harness)).includes(`${shard} diverged ${bad}`));
+    assert.equal(await harness.runUntilDone(harness.textKv.get('7')), 'b');
+  });
+}
+
 test('a digest continues after the storage engine was too busy for one of its steps', async () => {
   await using harness = await open(7121);
   const { storage, multiRaft } = harness.sim.node(3);

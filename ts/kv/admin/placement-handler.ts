@@ -1,6 +1,6 @@
 import { fromLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
-import { formatCount } from '../../base/format.js';
+import { formatCount, formatIdList } from '../../base/format.js';
 import { formatKey } from '../../base/format-key.js';
 import { PlacementController } from '../../placement/controller.js';
 import { hasRoomForShard } from '../../placement/move-scheduler.js';
@@ -139,6 +139,8 @@ export class PlacementHandler {
       return `${TIMEOUT_PREFIX}: node ${request.node} has, or recently had, a broken link to a peer. Run eraft doctor to find the link`;
     if (request.type === 'lead' && cluster.links.fasterLeaders(request.node, descriptor?.nodes ?? []).length > 0)
       return `${TIMEOUT_PREFIX}: the network or disk of node ${request.node} is, or recently was, too slow for a leader. Run eraft doctor`;
+    if (request.type === 'lead' && descriptor !== undefined && descriptor.learners.length > 0)
+      return `${TIMEOUT_PREFIX}: shard ${shard} keeps its leader until it has moved to ${formatIdList('node', descriptor.learners)}. Run eraft doctor`;
     const nodes = request.type === 'move' ? request.nodes : [request.node];
     const full = nodes.find((id) => {
       const roomBytes = cluster.nodeReports.roomBytesOf(id);
@@ -177,6 +179,14 @@ export class PlacementHandler {
     if (leaderless !== undefined) {
       const reason = `shard ${leaderless.group} cannot move while most of its nodes are unreachable`;
       const progress = `${reason}. Start those nodes. If they are permanently lost, use eraft recover; data that only they held is lost`;
+      return { progress, isPaused: true };
+    }
+    const { shards: layout } = this.#controller.currentLayout;
+    const hasChosenLeader = (group: number): boolean =>
+      layout.some(({ shard, leader, wantedLeader }) => shard === group && leader === wantedLeader);
+    const disputed = remaining.find(({ group, verdict }) => verdict?.isDisputed && !hasChosenLeader(group));
+    if (disputed !== undefined) {
+      const progress = `the replicas of shard ${disputed.group} differ, and a new one would copy the leader. Choose the node that you trust: eraft shard lead ${disputed.group} NODE`;
       return { progress, isPaused: true };
     }
     const risk = this.#controller.pausedDrains.get(node);
