@@ -23,9 +23,14 @@ pub struct FrameLocation {
 pub fn durable_frames(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<FrameLocation>, WalError> {
     let names = fs.list(dir).map_err(WalError::io("list", dir))?;
     let mut locations: Vec<FrameLocation> = Vec::new();
-    let mut oldest_segment = 0;
+    let numbers = segment_numbers(&names);
+    // A crash can undo the deletion of any obsolete segment, so those need not be consecutive.
+    let oldest_segment = match numbers.last() {
+        Some(&newest) => oldest_needed_segment(fs, &segment_path(dir, newest))?,
+        None => 0,
+    };
     let mut next_sequence = None;
-    for segment_number in segment_numbers(&names) {
+    for segment_number in numbers.into_iter().filter(|&n| n >= oldest_segment) {
         let file = segment_path(dir, segment_number);
         let bytes = sys::read_file(fs, &file).map_err(WalError::io("read", &file))?;
         let Ok(header) = SegmentHeader::decode(&bytes) else {
@@ -44,9 +49,6 @@ pub fn durable_frames(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<FrameLocati
             if frame.header.kind == FrameKind::Seal {
                 break;
             }
-            if frame.header.kind == FrameKind::Checkpoint {
-                oldest_segment = oldest_segment_in(frame.items).unwrap_or(oldest_segment);
-            }
             locations.push(FrameLocation {
                 file: file.clone(),
                 bytes: start as u64..scanner.offset as u64,
@@ -57,6 +59,21 @@ pub fn durable_frames(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<FrameLocati
         next_sequence = Some(scanner.sequence);
     }
     locations.pop(); // no later frame proves that the last one was durable
-    locations.retain(|location| location.header.segment >= oldest_segment);
     Ok(locations)
+}
+
+/// Returns the segment that the last checkpoint in `file` names, or 0 if none is readable.
+fn oldest_needed_segment(fs: &dyn FileSystem, file: &Path) -> Result<u64, WalError> {
+    let bytes = sys::read_file(fs, file).map_err(WalError::io("read", file))?;
+    let Ok(header) = SegmentHeader::decode(&bytes) else {
+        return Ok(0);
+    };
+    let mut scanner = FrameScanner::new(&bytes, header);
+    let mut oldest = 0;
+    while let Some(frame) = scanner.next_frame() {
+        if frame.header.kind == FrameKind::Checkpoint {
+            oldest = oldest_segment_in(frame.items).unwrap_or(oldest);
+        }
+    }
+    Ok(oldest)
 }
