@@ -7,6 +7,7 @@
 //   Tests:   the test files that must detect it; without this field, the simulator must
 //   Name:    a part of the name of the test that detected it last time, which is tried first
 //   With:    options for the simulator, if the usual runs rarely reach the bug
+//   Profile: the profile of the simulator's seeds, if it is not the default
 //   Seed:    the simulator seed that detected it last time, which is tried first
 import { spawnSync } from 'node:child_process';
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -36,6 +37,7 @@ function readMutant(name) {
     tests: (field('Tests')?.split(' ') ?? []).map((test) => `test/${test}.test.ts`),
     testName: field('Name'),
     settings: field('With')?.split(' ') ?? [],
+    profile: field('Profile'),
     seed: field('Seed') && Number(field('Seed')),
     files: [...diff.matchAll(/^\+\+\+ b\/(.+)$/gm)].map(([, path]) => path),
   };

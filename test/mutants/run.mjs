@@ -5,6 +5,7 @@
 import { cpSync, existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
+import { pathToFileURL } from 'node:url';
 import { parseArgs } from 'node:util';
 import { Failure, forEachConcurrently, run, runAsScript, runPackage } from '../../scripts/lib/commands.mjs';
 import { buildDist } from '../../scripts/lib/dist.mjs';
@@ -21,6 +22,12 @@ const USAGE = `usage: npm run test:mutants -- [PATTERN...] [options]
   --list       print the mutants
   --refresh    update the mutants that no longer apply, by merging them with the changes to the sources
   --save NAME  save the unstaged changes of ts/ and native/ as the mutant NAME
+
+To measure how soon the simulator finds a mutant, regardless of the tests, options and seed in its header:
+
+  --search M   run seeds until one detects the mutant, for at most M minutes of CPU time
+  --profile P  the profile of those seeds (default: control-plane)
+  --from N     the first of those seeds (default: 1)
 `;
 
 const OPTIONS = {
@@ -30,6 +37,9 @@ const OPTIONS = {
   list: { type: 'boolean' },
   refresh: { type: 'boolean' },
   save: { type: 'string' },
+  search: { type: 'string' },
+  profile: { type: 'string', default: 'control-plane' },
+  from: { type: 'string', default: '1' },
   help: { type: 'boolean', short: 'h' },
 };
 
@@ -146,23 +156,51 @@ async function killWithTests({ tests, testName }, cwd) {
   }
 }
 
-async function simulate({ settings }, cwd, from, count) {
+async function simulate({ profile, settings }, cwd, from, count) {
   const options = [`--from=${from}`, `--count=${count}`, '--jobs=1', ...settings.map((each) => `--set=${each}`)];
+  if (profile) options.push(`--profile=${profile}`);
   const match = await findFailure(['build/test/simulation/command.js', ...options], { cwd, failOn: FAILED_SEED });
   if (match?.[2].startsWith('Watchdog')) throw new Failure(`seed ${match[1]} did not end, which proves nothing`);
   return match && { seed: Number(match[1]), by: `seed ${match[1]}: ${match[2]}` };
+}
+
+function seedBaseline({ profile, settings }, seed) {
+  return baseline([profile, seed, ...settings].join(' '), () => simulate({ profile, settings }, ROOT, seed, 1));
 }
 
 async function killWithSimulator(mutant, cwd, seeds) {
   const kill =
     (mutant.seed && (await simulate(mutant, cwd, mutant.seed, 1))) || (await simulate(mutant, cwd, 1, seeds));
   if (!kill) return undefined;
-  const failure = await baseline([kill.seed, ...mutant.settings].join(' '), () => simulate(mutant, ROOT, kill.seed, 1));
+  const failure = await seedBaseline(mutant, kill.seed);
   if (failure) throw new Failure(`the simulator also fails without the mutant, at ${failure.by}`);
   return kill;
 }
 
-async function runMutants(mutants, { seeds, jobs, record }) {
+/** Runs consecutive seeds until one fails only with the mutant. Only the runs with the mutant count as CPU time. */
+async function killWithSearch({ profile, from, minutes }, cwd) {
+  process.env.ERAFT_DEBUG_ASSERTIONS = '1';
+  const { runJobs } = await import(pathToFileURL(join(cwd, 'build/test/simulation/jobs.js')));
+  let [seed, cpuMs] = [from, 0];
+  const hasTime = () => cpuMs < minutes * 60_000;
+  while (hasTime()) {
+    let violation = null;
+    const next = () => (violation === null && hasTime() ? { profile, seed: seed++ } : null);
+    const onResult = (result) => {
+      cpuMs += result.cpuMs;
+      violation = result.violation;
+    };
+    await runJobs({ jobs: 1, settings: [], next, onResult });
+    if (violation === null) break;
+    const failure = `${profile} seed ${seed - 1}: ${violation}`;
+    if (violation.startsWith('Watchdog') || (await seedBaseline({ profile, settings: [] }, seed - 1)))
+      print(`ignored   ${failure.slice(0, 160)} (it did not end, or also fails without the mutant)`);
+    else return { by: `${Math.round(cpuMs / 1000)} s of CPU time and ${seed - from} seeds, at ${failure}` };
+  }
+  print(`searched  ${Math.round(cpuMs / 1000)} s of CPU time, ${profile} seeds ${from} to ${seed - 1}`);
+}
+
+async function runMutants(mutants, { seeds, jobs, record, search }) {
   delete process.env.ERAFT_SEED; // a mutant must be killed with the default seed
   const testFiles = mutants.flatMap(({ tests }) => tests);
   await buildForTests(levelFor([], testFiles));
@@ -172,8 +210,10 @@ async function runMutants(mutants, { seeds, jobs, record }) {
     copies[worker] ??= await new Copy(worker).create();
     const { root } = copies[worker];
     const started = performance.now();
-    const attempt = () =>
-      mutant.tests.length > 0 ? killWithTests(mutant, root) : killWithSimulator(mutant, root, seeds);
+    const attempt = () => {
+      if (search) return killWithSearch(search, root);
+      return mutant.tests.length > 0 ? killWithTests(mutant, root) : killWithSimulator(mutant, root, seeds);
+    };
     try {
       const kill = await copies[worker].with(mutant, attempt);
       if (!kill) return print(`SURVIVED  ${mutant.name}: ${mutant.bug}`);
@@ -209,6 +249,13 @@ function refresh(mutants) {
   return conflicts === 0 ? 0 : 1;
 }
 
+function parseSearch({ search, profile, from, record }) {
+  if (search === undefined) return undefined;
+  if (record) throw new Failure('--record cannot be used with --search');
+  if (!(Number(search) > 0 && /^\d+$/.test(from))) throw new Failure('--search takes minutes, and --from a seed');
+  return { minutes: Number(search), profile, from: Number(from) };
+}
+
 await runAsScript(import.meta, (args) => {
   const { values, positionals: patterns } = parseArgs({ args, options: OPTIONS, allowPositionals: true });
   if (values.help) return void process.stdout.write(USAGE);
@@ -223,5 +270,5 @@ await runAsScript(import.meta, (args) => {
   const [seeds, jobs] = [Number(values.seeds), Number(values.jobs)];
   if (![seeds, jobs].every((n) => Number.isInteger(n) && n > 0))
     throw new Failure('--seeds and --jobs must be 1 or more');
-  return runMutants(mutants, { seeds, jobs, record: values.record });
+  return runMutants(mutants, { seeds, jobs, record: values.record, search: parseSearch(values) });
 });
