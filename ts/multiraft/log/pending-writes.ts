@@ -28,11 +28,6 @@ export class PendingWrites {
     return this.#queue.length === 0;
   }
 
-  /** True if no write is outstanding. Message-only items may still be queued. */
-  get allDurable(): boolean {
-    return this.#queue.every(({ persist }) => persist === null);
-  }
-
   /** Returns how long the oldest write has been waiting for the disk, or zero if there is none. */
   pendingMs(now: number): number {
     const oldest = this.#queue.find(({ persist }) => persist !== null);
