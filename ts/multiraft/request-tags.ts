@@ -21,7 +21,12 @@ export type StorageResponseHandler = (
  */
 export class RequestTags {
   readonly #handlers = new NumberMap<StorageResponseHandler>();
+  readonly #tagMax: number;
   #nextTag = 1;
+
+  constructor(tagMax = TAG_MAX) {
+    this.#tagMax = tagMax;
+  }
 
   get count(): number {
     return this.#handlers.size;
@@ -46,6 +51,6 @@ export class RequestTags {
   }
 
   #advance(): void {
-    this.#nextTag = this.#nextTag === TAG_MAX ? 1 : this.#nextTag + 1;
+    this.#nextTag = this.#nextTag === this.#tagMax ? 1 : this.#nextTag + 1;
   }
 }
