@@ -10,6 +10,7 @@ import { revisionProbeFrame } from '../../../ts/kv/revision-probe.js';
 import { encodeChangeRequest } from '../../../ts/proto/change-frames.js';
 import { META_GROUP } from '../../../ts/proto/frame.js';
 import { SMALL_LOG } from '../../support/scenarios/shards/small-log.js';
+import { holdMessages } from '../../support/scenarios/store-damage.js';
 import { errorCodeOrKind, putFrame, readFrame } from '../../support/simulated/frames.js';
 import { joinNode } from '../../support/simulated/membership.js';
 import { ShardedHarness, type ShardedHarnessOptions } from '../../support/simulated/sharded-harness.js';
@@ -381,6 +382,70 @@ test('a rebuild stops when the shard needs the replica for its quorum, and is re
   sim.node(2).isDiskStalled = false;
   await harness.runUntil(() => replicaOf(harness, 1).conf.members.get(3)?.rebuild === undefined, 'a retry', 30_000);
   assert.deepEqual([await check(harness), archives.mock.callCount()], [['1 consistent'], 1]);
+});
+
+test('a rebuild that times out behind a check is stored, and runs later', async () => {
+  await using harness = await open(7122);
+  const { cluster } = harness;
+  await harness.runUntilDone(cluster.lead(1));
+  alter(harness, 3, '2');
+  using reports = holdMessages(({ type }) => type === 'replicaTaskReport');
+  const checking = cluster.check();
+  await harness.runUntil(() => reports.count() > 0, 'the check');
+  await assert.rejects(harness.runUntilDone(cluster.rebuild(1, 3, { timeoutMs: 500 })), { code: 'ERAFT_TIMEOUT' });
+  const isStored = () => replicaOf(harness, 1).conf.members.get(3)?.rebuild !== undefined;
+  assert.ok(isStored());
+  reports.release();
+  await harness.runUntilDone(checking);
+  await harness.runUntil(() => !isStored(), 'the rebuild', 30_000);
+  assert.deepEqual(await check(harness), ['1 consistent']);
+});
+
+test('a rebuild waits while its diverged leader cannot hand over', async () => {
+  await using harness = await open(7123, { nodes: 5 });
+  await harness.runUntilDone(harness.cluster.lead(1));
+  alter(harness, 3, '2');
+  alter(harness, 1, '7');
+  const transfers = mock.method(replicaOf(harness, 1).inspect().raft, 'transferLeadership', () => false).mock;
+  const forcedSnapshots = mock.method(replicaOf(harness, 1), 'forceSnapshot').mock;
+  const rebuilding = assert.rejects(harness.cluster.rebuild(1, 3, { from: 1 }), { code: 'ERAFT_BAD_REQUEST' });
+  await harness.runFor(2_000);
+  const { role, conf } = replicaOf(harness, 1);
+  assert.deepEqual([role, conf.verdict?.diverged, forcedSnapshots.callCount()], ['leader', [1, 3], 0]);
+  transfers.restore();
+  await harness.runUntilDone(rebuilding);
+});
+
+test('a rebuild replaces no data that could not be archived', async () => {
+  await using harness = await open(7120);
+  const { sim, cluster } = harness;
+  await harness.runUntilDone(cluster.lead(1));
+  alter(harness, 3, '2');
+  await check(harness);
+  // The member never finishes the archive, and falls silent.
+  const checker = sim.node(3).multiRaft?.consistencyChecker ?? assert.fail();
+  const onMessage = checker.onControlMessage.bind(checker);
+  const ignoreArchives: typeof onMessage = (from, message) => {
+    if (message.type !== 'replicaTask' || message.task !== 'archive') onMessage(from, message);
+  };
+  mock.method(checker, 'onControlMessage', ignoreArchives);
+  const forcedSnapshots = mock.method(replicaOf(harness, 1), 'forceSnapshot').mock;
+  await assert.rejects(harness.runUntilDone(cluster.rebuild(1, 3)), { code: 'ERAFT_BAD_REQUEST' });
+  assert.deepEqual([forcedSnapshots.callCount(), await check(harness)], [0, ['1 diverged 3']]);
+});
+
+test('a rebuild fails if its node stops before the snapshot arrives, and is repeated when the node returns', async () => {
+  await using harness = await open(7121);
+  const { cluster } = harness;
+  await harness.runUntilDone(cluster.lead(1));
+  alter(harness, 3, '2');
+  const rebuilding = assert.rejects(cluster.rebuild(1, 3), { code: 'ERAFT_BAD_REQUEST' });
+  await harness.runUntil(() => replicaOf(harness, 1).forcedSnapshotIndex(3) > 0, 'the snapshot');
+  await harness.crash(3);
+  await harness.runUntilDone(rebuilding);
+  await harness.start(3);
+  await harness.runUntil(() => replicaOf(harness, 1).conf.members.get(3)?.rebuild === undefined, 'a retry', 30_000);
+  assert.deepEqual(await check(harness), ['1 consistent']);
 });
 
 test('a replica that learns of a check after it has passed the index is not compared', async () => {

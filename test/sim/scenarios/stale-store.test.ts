@@ -5,7 +5,13 @@ import { EraftError } from '../../../ts/base/errors.js';
 import { MiB } from '../../../ts/base/limits.js';
 import { nodeOf } from '../../../ts/proto/replica-ids.js';
 import { SMALL_LOG } from '../../support/scenarios/shards/small-log.js';
-import { dropEntries, REPAIR_TIMEOUT_MS, replicaOf } from '../../support/scenarios/store-damage.js';
+import {
+  dropEntries,
+  holdMessages,
+  LONG_WAIT_MS,
+  REPAIR_TIMEOUT_MS,
+  replicaOf,
+} from '../../support/scenarios/store-damage.js';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 
 /** The shard of key 1, in which node 1 falls behind. */
@@ -73,6 +79,22 @@ test('a leader that is low on its reserve replaces its store under constant writ
   harness.sim.node(1).diskSpace = { roomBytes: 0, isReserveLow: true, storeBytes: 1_000 * MiB };
   await awaitReplacement(harness);
   await stopWriting();
+});
+
+test('a node keeps its store if space returns while it waits for the confirmations of its peers', async () => {
+  await using harness = await ShardedHarness.open({ seed: 6320, nodes: 3, splits: '', options: SMALL_LOG });
+  const node = harness.sim.node(1);
+  await harness.runUntilDone(harness.cluster.lead(2));
+  using confirmations = holdMessages(({ type }) => type === 'copyConfirmation');
+  node.diskSpace = { roomBytes: 0, isReserveLow: true, storeBytes: 1_000 * MiB };
+  await harness.runFor(500);
+  await harness.runUntilDone(harness.textKv.put('k', 'v'));
+  await harness.runUntil(() => confirmations.count() > 1, 'the confirmations', REPAIR_TIMEOUT_MS);
+  node.diskSpace = undefined;
+  await harness.runFor(200);
+  confirmations.release();
+  await harness.runFor(LONG_WAIT_MS);
+  assert.deepEqual([node.multiRaft?.cluster.storeRebuilds, node.multiRaft?.cluster.damage], [0, undefined]);
 });
 
 /** Each leaves node 3 in need of a snapshot of the busy shards, for good. */

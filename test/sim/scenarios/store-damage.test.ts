@@ -11,10 +11,12 @@ import {
   assertRebuilt,
   damageAndRead,
   damageOf,
+  dropEntries,
   failSnapshots,
   findings,
   get,
   groupOfKey2,
+  holdMessages,
   KEY_2,
   LONG_WAIT_MS,
   open,
@@ -293,6 +295,69 @@ for (const [splits, group] of [
       await restart(harness, 3);
     }
   });
+
+for (const moment of ['before', 'after'])
+  test(`a removed replica keeps its data if a conflict was recorded ${moment} it stopped`, async () => {
+    await using harness = await open(7320, { splits: '5' });
+    const { storage } = harness.sim.node(3);
+    harness.sim.node(3).hasAlteredData = true;
+    const { term, commitIndex, damage } = replicaOf(harness, 3, 2);
+    const contradict = () => damage.checkLeaderEntry(/* leader */ 1, term + 1, commitIndex, term + 1);
+    using confirmations = holdMessages(({ type }, to) => type === 'copyConfirmation' && to === 3);
+    if (moment === 'before') contradict();
+    await harness.runUntilDone(harness.cluster.move(2, [1, 2], { force: true }));
+    await harness.runFor(1_000);
+    if (moment === 'after') contradict();
+    assert.equal(harness.sim.node(3).multiRaft?.find(2) !== undefined, moment === 'before');
+    confirmations.release();
+    await harness.runFor(LONG_WAIT_MS);
+    assert.deepEqual(storage?.tombstones(), []);
+    assert.notEqual(storage?.stateMachine.keyRange(2), null);
+  });
+
+test('a failed discard is not repeated while a replica installs a snapshot', async () => {
+  await using harness = await open(7321);
+  harness.sim.ignoreViolations(); // The simulator does not see the failed attempt.
+  const { damage: store, snapshots } = harness.sim.node(3).storage ?? assert.fail();
+  const discards = mock.method(store, 'discardStore', (tag: number) => snapshots.readStream(999, tag)).mock;
+  const installing = mock.getter(replicaOf(harness, 3), 'isInstallingSnapshot', () => discards.callCount() > 0).mock;
+  damageAndRead(harness, 3);
+  await harness.runFor(LONG_WAIT_MS);
+  assert.equal(discards.callCount(), 1);
+  for (const each of [installing, discards]) each.restore();
+  await assertRebuilt(harness);
+});
+
+test('a replica without state leaves the space for its snapshot, unless the quorum needs its entries', async () => {
+  await using harness = await open(7322);
+  const { sim } = harness;
+  for (const node of [1, 2]) failSnapshots(harness, node);
+  damageAndRead(harness, 3);
+  await harness.runUntil(() => replicaOf(harness, 3).damage.state.kind === 'missing', 'the discard', REPAIR_TIMEOUT_MS);
+  sim.node(3).diskSpace = { roomBytes: 1_000, isReserveLow: false, storeBytes: 0 };
+  const drops = dropEntries(harness, 3);
+  await harness.runUntilDone(harness.textKv.put('k', 'v'));
+  await harness.runFor(500);
+  drops.restore();
+  const { lastIndex } = replicaOf(harness, 3);
+  await harness.runUntilDone(harness.textKv.put('k', 'w'));
+  await harness.runFor(1_000);
+  assert.equal(replicaOf(harness, 3).lastIndex, lastIndex);
+  await harness.crash(2);
+  await harness.runUntilDone(harness.textKv.put('k', 'x'));
+  assert.ok(replicaOf(harness, 3).lastIndex > lastIndex);
+});
+
+test('shard rebuild fails if the damaged node stops before it has replaced its store', async () => {
+  await using harness = await open(7323);
+  using _ = holdMessages(({ type }) => type === 'copyConfirmation');
+  damageAndRead(harness, 3);
+  await harness.runFor(500);
+  const rebuilding = assert.rejects(harness.cluster.rebuild(META_GROUP, 3), { code: 'ERAFT_BAD_REQUEST' });
+  await harness.runFor(1_000);
+  await harness.crash(3);
+  await harness.runUntilDone(rebuilding);
+});
 
 test('a conflict that is found between two attempts to discard the store is kept, and so is the log', async () => {
   await using harness = await open(7319);

@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
-import { encodeRaftFrame, PEER_FRAME, PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
+import { decodeRaftFrame, encodeRaftFrame, PEER_FRAME, PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
 import type { Message } from '../../../ts/raft/index.js';
 import { type PeerError, refusedByPeer } from '../../../ts/transport/peer-error.js';
 import { goldenFile } from '../../support/golden.js';
@@ -17,13 +17,11 @@ const assertGolden = goldenFile(import.meta.url);
 
 const ACCEPTED = 'accepted';
 
-/** Delivers a Raft message to the node `message.to`. Returns the error text with its numbers masked, or `ACCEPTED`. */
-function deliver(sim: Simulation, message: Message): string {
+/** Delivers a Raft message to the node `to`. Returns the error text with its numbers masked, or `ACCEPTED`. */
+function deliver(sim: Simulation, message: Message, { from, to }: Pick<Message, 'from' | 'to'> = message): string {
   const frame = encodeRaftFrame([{ group: 1, message, recordBytes: 0 }]);
   try {
-    sim
-      .node(message.to)
-      .peerEvents?.onFrame(message.from, PEER_FRAME.raft, frame.subarray(PEER_PREFIX_BYTES), new Uint8Array(0));
+    sim.node(to).peerEvents?.onFrame(from, PEER_FRAME.raft, frame.subarray(PEER_PREFIX_BYTES), new Uint8Array(0));
     return ACCEPTED;
   } catch (error) {
     assert.ok(EraftError.is(error) && error.code === 'ERAFT_BAD_REQUEST', String(error));
@@ -113,4 +111,48 @@ test('an append that contradicts a committed entry stops only that replica', asy
   assert.equal(errorCodeOrKind(new FrameClient(sim).call(to, putFrame([{ key: 'k', value: 'v' }]))), 'written');
   sim.run(500);
   assert.equal(sim.kvNode(to).service.status().damage?.conflicts.length, 1);
+});
+
+test('a message that names another sender or recipient than its connection is rejected', async () => {
+  await using sim = await Simulation.start({ seed: 111 });
+  sim.waitForLeader();
+  const { term } = sim.node(1).raft ?? assert.fail();
+  for (const [from, to] of [
+    [3, 1],
+    [2, 3],
+  ] as const) {
+    const vote = { type: 'vote', from, to, term: term + 1, index: 100, logTerm: term, isTransfer: true } as const;
+    assertGolden('message on the wrong connection', deliver(sim, vote, { from: 2, to: 1 }));
+  }
+  assert.equal(sim.node(1).raft?.term, term);
+});
+
+test('an append whose preceding entry matches, but whose own entry contradicts a committed one, stops the replica', async (t) => {
+  // Both clusters have the same history, until one of them commits a write and the other elects a new leader.
+  await using sim = await Simulation.start({ seed: 112 });
+  await using twin = await Simulation.start({ seed: 112 });
+  const [leader = 0] = [sim, twin].map((each) => each.waitForLeader());
+  const [from = 0, to = 0] = sim.ids.filter((id) => id !== leader);
+  for (const each of [sim, twin]) each.run(500);
+  assert.equal(errorCodeOrKind(new FrameClient(sim).call(leader, putFrame([{ key: 'k', value: 'v' }]))), 'written');
+  sim.run(500);
+  const { term, lastIndex } = sim.node(to).raft ?? assert.fail();
+
+  const events = twin.node(to).peerEvents ?? assert.fail();
+  const onFrame = events.onFrame.bind(events);
+  const forwardAppends: typeof onFrame = (sender, kind, head, tail) => {
+    const hasRecords = kind === PEER_FRAME.raft && decodeRaftFrame(head, tail.length).some(({ end }) => end > 0);
+    if (hasRecords) sim.node(to).peerEvents?.onFrame(sender, kind, head, tail);
+    onFrame(sender, kind, head, tail);
+  };
+  t.mock.method(events, 'onFrame', forwardAppends);
+  sim.node(to).hasAlteredData = true; // The simulator would otherwise report the conflict as a bug.
+  const twinLeader = twin.node(leader).multiRaft?.metaReplica ?? assert.fail();
+  twinLeader.transferLeadership(from);
+  twinLeader.schedule();
+  twin.run(500);
+
+  sim.run(500);
+  assert.equal(sim.kvNode(to).service.status().damage?.conflicts.length, 1);
+  assert.equal(sim.node(to).raft?.termAt(lastIndex), term);
 });

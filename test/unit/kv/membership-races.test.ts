@@ -280,3 +280,13 @@ test('when the leader crashes, a removed node redirects its clients to the new l
     10_000,
   );
 });
+
+test('a configuration that Raft has refused is proposed again', async (t) => {
+  await using sim = await Simulation.start({ seed: 6 });
+  const leader = sim.node(sim.waitForLeader());
+  sim.run(500);
+  const reject = () => ({ rejected: 'not-leader' }) as const;
+  t.mock.method(leader.raft ?? assert.fail(), 'proposeConf', reject, { times: 2 });
+  changeMembership(sim, new FrameClient(sim), { type: 'readLease', ms: 1_000 });
+  assert.equal(leader.multiRaft?.membership.conf.readLeaseMs, 1_000);
+});

@@ -2,6 +2,7 @@
 // the key `m`, which creates shard 2 below `m` and shard 3 from `m` on.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { holdMessages } from '../../support/scenarios/store-damage.js';
 import { errorCodeOrKind, putFrame, readFrame } from '../../support/simulated/frames.js';
 import { base64, requestPlacement, runForAsync, runUntilAsync, withGroup } from '../../support/simulated/shards.js';
 import { FrameClient, fillDisk, Simulation } from '../../support/simulated/simulation.js';
@@ -127,4 +128,28 @@ test('a quiesced follower takes over from a silent leader although the other fol
   assert.ok(isLeader(leader));
   sim.hub.faultModel = (from, to) => ({ delays: from === leader || to === leader ? [] : [1], inOrder: true });
   sim.runUntil(() => isLeader(current), 'a new leader', 4_000);
+});
+
+/** Returns the leader of shard 3, once both shards are quiescent on all nodes. */
+async function quiescentLeader(sim: Simulation) {
+  await requestPlacement(sim, sim.waitForLeader(), { type: 'split', key: base64('m') });
+  sim.runUntil(() => sim.ids.every((id) => sim.node(id).multiRaft?.quiescentCount === 2), 'both shards to quiesce');
+  const replicas = sim.ids.map((id) => sim.node(id).multiRaft?.find(3));
+  return replicas.find((replica) => replica?.role === 'leader') ?? assert.fail();
+}
+
+test('quiescent followers replace a leader that has stepped down without telling them', async () => {
+  await using sim = await Simulation.start({ seed: 927 });
+  const leader = await quiescentLeader(sim);
+  leader.inspect().raft.stepDown();
+  leader.setVotingEnabled(false);
+  const hasLeader = () => sim.ids.some((id) => sim.node(id).multiRaft?.find(3)?.role === 'leader');
+  sim.runUntil(hasLeader, 'a new leader', 130_000);
+});
+
+test('a quiescent leader wakes up if its followers do not confirm it', async () => {
+  await using sim = await Simulation.start({ seed: 928 });
+  const { replicaId: node } = await quiescentLeader(sim);
+  using _ = holdMessages(({ type }) => type === 'quiesced');
+  sim.runUntil(() => sim.node(node).multiRaft?.quiescentCount !== 2, 'the leader to wake up', 70_000);
 });

@@ -1,6 +1,7 @@
 // What a node does while its storage is slow: entries that take long to execute, and reads that wait for the disk.
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { type TestContext, test } from 'node:test';
+import { EraftError } from '../../../ts/base/errors.js';
 import { SILENT_LOGGER } from '../../../ts/base/logger.js';
 import { META_GROUP } from '../../../ts/proto/frame.js';
 import { RESULT_RECORD_HEADER_BYTES } from '../../../ts/storage/index.js';
@@ -77,4 +78,38 @@ test('a cached read overtakes hundreds of reads that wait for the disk, and thos
     .map((id) => client.responses.get(id))
     .map((reply) => reply?.kind === 'values' && reply.values[0]?.trim());
   assert.deepEqual(values, keys.slice(100));
+});
+
+function fillWriteQueue(t: TestContext, sim: Simulation, id: number) {
+  return t.mock.method(sim.node(id).storage?.log ?? assert.fail(), 'submit', () => {
+    throw new EraftError('ERAFT_OVERLOADED', 'injected');
+  }).mock;
+}
+
+test("a follower drops entries while its log's write queue is full, and catches up afterwards", async (t) => {
+  await using sim = await Simulation.start({ seed: 4 });
+  const leader = sim.waitForLeader();
+  const follower = sim.node(sim.ids.find((id) => id !== leader) ?? 0);
+  sim.run(500);
+  const { lastIndex } = follower.raft ?? assert.fail();
+  const fullQueue = fillWriteQueue(t, sim, follower.id);
+  const client = new FrameClient(sim);
+  for (const key of 'abc')
+    assert.equal(errorCodeOrKind(client.call(leader, putFrame([{ key, value: 'v' }]))), 'written');
+  sim.run(50);
+  assert.equal(follower.raft?.lastIndex, lastIndex + 1);
+  fullQueue.restore();
+  sim.runUntil(() => follower.raft?.durableIndex === sim.node(leader).raft?.lastIndex, 'the follower to catch up');
+});
+
+test("a leader forces no snapshot while its log's write queue is full", async (t) => {
+  await using sim = await Simulation.start({ seed: 5 });
+  const leader = sim.waitForLeader();
+  const follower = sim.ids.find((id) => id !== leader) ?? 0;
+  sim.run(500);
+  fillWriteQueue(t, sim, leader);
+  new FrameClient(sim).send(leader, putFrame([{ key: 'a', value: 'v' }]));
+  sim.run(10);
+  const replica = sim.node(leader).multiRaft?.metaReplica ?? assert.fail();
+  assert.deepEqual([replica.forceSnapshot(follower), replica.forcedSnapshotIndex(follower)], [false, 0]);
 });

@@ -2,6 +2,7 @@
 // entry. Shard ids are assigned in order: the first split creates shards 2 and 3, and the next one creates shard 4.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { ReplicaLifecycle } from '../../../ts/multiraft/shards/lifecycle.js';
 import { encodeControlMessages } from '../../../ts/proto/control-messages.js';
 import { encodeGroupConf, ROLE } from '../../../ts/proto/group-conf.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
@@ -363,6 +364,21 @@ test('a delayed request to create a replica does not recreate a removed replica'
     await runForAsync(sim, 100);
     assert.equal(replicaOn(sim, formerMember, 2), undefined);
   }
+});
+
+test('a split that is reported again neither replaces a running replica nor recreates a removed one', async (t) => {
+  await using sim = await Simulation.start({ seed: 938 });
+  const reports = t.mock.method(ReplicaLifecycle.prototype, 'onSplitsApplied').mock;
+  const [leader, other, formerMember] = await createTwoShards(sim);
+  await requestPlacement(sim, leader, { type: 'move', shard: 3, nodes: [leader, other] });
+  await runUntilAsync(sim, () => sim.node(formerMember).storage?.tombstones().length === 1, 'the removal');
+  await runForAsync(sim, 500);
+  const running = replicaOn(sim, formerMember, 2);
+  for (const call of reports.calls) (call.this as ReplicaLifecycle).onSplitsApplied(...call.arguments);
+  await runForAsync(sim, 500);
+  assert.ok(running !== undefined && replicaOn(sim, formerMember, 2) === running);
+  assert.equal(replicaOn(sim, formerMember, 3), undefined);
+  await assertServed(sim, 3, 'x');
 });
 
 test('a replica that was down while its shard moved to entirely new nodes is deleted after its node restarts', async () => {

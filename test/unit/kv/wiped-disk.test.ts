@@ -2,9 +2,12 @@
 // its directory id with its peers before it votes.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { EraftError } from '../../../ts/base/errors.js';
+import { ROLE } from '../../../ts/proto/group-conf.js';
 import { goldenFile } from '../../support/golden.js';
 import { maskNumbers } from '../../support/messages.js';
 import { errorCodeOrKind, putFrame, readFrame } from '../../support/simulated/frames.js';
+import { changeMembership } from '../../support/simulated/membership.js';
 import { FrameClient, Simulation } from '../../support/simulated/simulation.js';
 
 const assertGolden = goldenFile(import.meta.url);
@@ -96,4 +99,57 @@ test('a node stays uninitialized until enough peers record its directory id, eve
   sim.hub.heal();
   sim.runUntil(() => sim.kvNode(5).service.status().role === 'follower', 'node 5 to be admitted');
   sim.runUntil(() => sim.kvNode(5).service.status().lastIndex > 0, 'node 5 to receive entries');
+});
+
+test('a new node whose disk is full is admitted once the disk has space again', async (t) => {
+  await using sim = await Simulation.start({ seed: 105 });
+  const markInitialized = t.mock.method(sim.node(3).storage ?? assert.fail(), 'markInitialized', () => {
+    throw new EraftError('ERAFT_DISK_FULL', 'injected');
+  }).mock;
+  sim.runUntil(() => markInitialized.callCount() >= 2, 'a second attempt');
+  assert.deepEqual([sim.node(3).failure, sim.kvNode(3).service.status().role], [null, 'uninitialized']);
+  markInitialized.restore();
+  sim.runUntil(() => sim.kvNode(3).service.status().lastIndex > 0, 'node 3 to receive entries');
+});
+
+test('a node that has recorded an abandoned directory of a peer adopts the one that the cluster has admitted', async (t) => {
+  await using sim = new Simulation({ seed: 106, ids: [1, 2, 3, 4, 5] });
+  for (const id of [1, 2, 3, 4]) await sim.start(id);
+  const leader = sim.waitForLeader();
+  const witness = sim.ids.find((id) => id !== leader) ?? 0;
+  const others = [1, 2, 3, 4].filter((id) => id !== witness);
+  sim.hub.partition([5], others);
+  await sim.start(5);
+  sim.run(1_000);
+  await sim.crash(5);
+  sim.wipe(5);
+  const recordedByWitness = () => sim.node(witness).multiRaft?.membership.directoryIdOf(5);
+  assert.equal(typeof recordedByWitness(), 'string');
+  const disconnects = t.mock.method(sim.node(witness).endpoint ?? assert.fail(), 'disconnect').mock;
+  sim.hub.heal();
+  await sim.start(5);
+  const { directoryId } = sim.node(5).multiRaft?.membership ?? assert.fail();
+  sim.runUntil(() => recordedByWitness() === directoryId, 'the correction');
+  assert.deepEqual(disconnects.calls.at(-1)?.arguments, [5], 'a connection to the abandoned directory must end');
+  sim.runUntil(() => sim.kvNode(5).service.status().role === 'follower', 'node 5 to be admitted');
+});
+
+test('a member stops voting if a committed configuration records another directory for it', async (t) => {
+  await using sim = await Simulation.start({ seed: 107 });
+  const leader = sim.waitForLeader();
+  const [id = 0, other = 0] = sim.ids.filter((each) => each !== leader);
+  sim.run(500);
+  const { membership } = sim.node(id).multiRaft ?? assert.fail();
+  const adopt = membership.adopt.bind(membership);
+  const adoptForged: typeof adopt = (conf, index) => {
+    const members = new Map(conf.members).set(id, { role: ROLE.voter, directoryId: 'f'.repeat(16) });
+    return adopt({ ...conf, members }, index);
+  };
+  t.mock.method(membership, 'adopt', adoptForged);
+  changeMembership(sim, new FrameClient(sim), { type: 'readLease', ms: 1_000 });
+  sim.run(500);
+  assert.equal(sim.kvNode(id).service.status().role, 'identityMismatch');
+  await sim.crash(leader);
+  sim.run(5_000);
+  assert.deepEqual([sim.leader([id, other]), sim.node(id).raft?.role], [0, 'follower']);
 });

@@ -155,3 +155,51 @@ test('a change that Raft cannot begin yet stays queued, and does not delay the n
     [1, 2, 4],
   );
 });
+
+const ALL_UP = { labelsOf: () => ({}), isConnected: () => true, isCaughtUp: () => true };
+
+/** Returns the members after a new node has asked to join. */
+function join(before: GroupConf, fields: { readonly id?: number; readonly isRetry?: boolean } = {}): number[] {
+  const node = { directoryId: 'new', address: 'new:1', version: '1.0.0', levelMin: 1, levelMax: 99, isRetry: false };
+  const after = applyChange(before, { type: 'join', ...node, hostsShards: () => false, ...fields }, ALL_UP);
+  return [...(after?.members.keys() ?? [])];
+}
+
+test('a node that was removed while it joined cannot join again with the same data directory', () => {
+  assert.deepEqual(join(conf), [1, 2, 3, 4, 5]);
+  assert.throws(() => join(conf, { isRetry: true }), { code: 'ERAFT_IDENTITY_MISMATCH' });
+});
+
+test('no node joins while a node of the initial cluster has never run', () => {
+  const members = new Map(conf.members).set(3, { directoryId: null, role: ROLE.voter });
+  assert.throws(() => join({ ...conf, members }), { code: 'ERAFT_UNAVAILABLE' });
+});
+
+test('a node joins only under the next unused id, whichever id its certificate names', () => {
+  const afterRemoval = { ...conf, nextId: 6 };
+  assert.deepEqual(join(afterRemoval, { id: 6 }), [1, 2, 3, 4, 6]);
+  for (const id of [4, 5]) assert.throws(() => join(afterRemoval, { id }), { code: 'ERAFT_TLS' });
+  assert.throws(() => join(afterRemoval, { id: 7 }), { code: 'ERAFT_UNAVAILABLE' });
+});
+
+test('a vote does not move to a learner that has fallen behind', () => {
+  const moveVote = { type: 'moveVote', from: 3, to: 4 } as const;
+  assert.equal(applyChange(conf, moveVote, { ...ALL_UP, isCaughtUp: (id) => id !== 4 }), null);
+  assert.deepEqual(confStateOf(applyChange(conf, moveVote, ALL_UP) ?? conf).voters, [1, 2, 4]);
+});
+
+test('the only voter of a shard is not dropped, even if its replica is reported as lost', () => {
+  const drop = (before: GroupConf, replica: number) => applyChange(before, { type: 'drop', replica }, ALL_UP) ?? conf;
+  const withOneVoter = drop(drop(conf, 1), 2);
+  assert.deepEqual(confStateOf(withOneVoter).voters, [3]);
+  assert.throws(() => drop(withOneVoter, 3), { code: 'ERAFT_BAD_REQUEST' });
+});
+
+test('a node does not start to leave if its successor is leaving too', () => {
+  const decommission = { replacement: undefined, isForced: false };
+  const members = new Map(conf.members).set(4, { directoryId: '4', role: ROLE.learner, decommission });
+  const removal = { type: 'replace', id: 3, by: 4, force: true } as const;
+  const change = { type: 'decommission', removal, hostsShards: () => true, checkShards: () => true } as const;
+  assert.equal(applyChange(conf, change, ALL_UP)?.members.get(3)?.decommission?.replacement, 4);
+  assert.throws(() => applyChange({ ...conf, members }, change, ALL_UP), { code: 'ERAFT_BAD_REQUEST' });
+});

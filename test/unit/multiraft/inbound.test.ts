@@ -95,6 +95,22 @@ test('a record that no correct leader could produce is rejected with the reason'
   }
 });
 
+test('an append that claims more records than it has is rejected', () => {
+  const log = { inspectRecords: () => 1 } as unknown as LogStore;
+  const build = { version: '1.0.0', levelMin: 1, levelMax: 2 };
+  const envelope = { from: 2, to: 1, term: 3, session: 1, commit: 7, compactionLimit: 0 };
+  const records = new Uint8Array(2 * RECORD_HEADER_BYTES);
+  for (const [last, label] of [
+    [9, 'too few valid records'],
+    [2 ** 40, 'too few bytes'],
+  ] as const) {
+    const message: Append = { type: 'append', ...envelope, index: 7, logTerm: 3, entries: [], last };
+    const incoming = { group: 1, message, entries: [], start: 0, end: records.length };
+    const appends = new InboundAppends(log, new StagingArea(), build, new BufferPool());
+    assert.throws(() => appends.accept(incoming, records, LOG_END, true), goldenError(label, 'ERAFT_BAD_REQUEST'));
+  }
+});
+
 test('a record that overwrites entries may have a lower time and revision, but has the same upper bounds', () => {
   const longerLog = { ...LOG_END, index: 9, nextRevision: 80 };
   receive({ time: 1, firstRevision: 1 }, longerLog);

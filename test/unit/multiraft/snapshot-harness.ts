@@ -49,6 +49,10 @@ export class SnapshotHarness {
   confIndex = 0;
   /** The followers' commit index. */
   commit = 0;
+  /** The lowest index of a snapshot that can replace the followers' lost state. Infinity if they have their state. */
+  restoreIndexMin = Number.POSITIVE_INFINITY;
+  /** Whether the leader's data must not be copied. */
+  isQuarantined = false;
   /** The first index of the leader's log. */
   firstIndex = 1;
   sender: SnapshotSender;
@@ -83,10 +87,10 @@ export class SnapshotHarness {
         forcedSnapshotIndex: () => 0,
         suffixStart: () => 42,
         needsSnapshot: (id) => this.needingSnapshot.has(id),
-        offerSnapshot: (id) => this.completedFollowers.push(id) > 0,
+        offerSnapshot: (id, { index }) => index >= this.firstIndex - 1 && this.completedFollowers.push(id) > 0,
         onSnapshotFailed: (id) => this.failedFollowers.push(id),
       },
-      isQuarantined: () => false,
+      isQuarantined: () => this.isQuarantined,
       confIndex: () => this.confIndex,
       applier: {
         get applied() {
@@ -125,7 +129,7 @@ export class SnapshotHarness {
     const receiver = new SnapshotReceiver({
       ...options,
       isStoreDamaged: () => false,
-      restoreIndexMin: () => Number.POSITIVE_INFINITY,
+      restoreIndexMin: () => this.restoreIndexMin,
       snapshotTraffic: this.traffic,
       requestNetworkFlush: () => undefined,
     });

@@ -347,6 +347,35 @@ describe('snapshot transfer', () => {
     assert.deepEqual([harness.failedFollowers, harness.streams.openStreams.size], [[2], 0]);
   });
 
+  test('a transfer fails if the log is compacted past its snapshot just before the last acknowledgement', () => {
+    const harness = new SnapshotHarness(stateOf(1));
+    harness.requestSnapshotFor(2);
+    harness.run(3);
+    harness.followerStreams.get(2)?.runCallbacks();
+    harness.firstIndex = 42;
+    harness.deliver(harness.inFlight.shift() ?? assert.fail());
+    assert.deepEqual([harness.traffic.sent, harness.completedFollowers, harness.failedFollowers], [1, [], [2]]);
+  });
+
+  test('a delivered snapshot is withdrawn if its sender is quarantined before the follower installs it', () => {
+    const harness = new SnapshotHarness(stateOf(6));
+    harness.requestSnapshotFor(2);
+    harness.run();
+    assert.deepEqual([harness.completedFollowers, harness.failedFollowers], [[2], []]);
+    harness.isQuarantined = true;
+    harness.run();
+    assert.deepEqual(harness.failedFollowers, [2]);
+  });
+
+  test('an interrupted transfer starts again if the member now needs a newer snapshot', () => {
+    const [harness] = interrupted();
+    harness.requestedIndex = 44;
+    harness.streams.state = { ...stateOf(3), index: 44 };
+    harness.disconnected.clear();
+    harness.run();
+    assert.equal(harness.receivers.get(2)?.findComplete({ index: 44, term: 4 })?.index, 44);
+  });
+
   test('an unreadable or corrupt chunk fails the transfer, and a later attempt succeeds', () => {
     const harness = new SnapshotHarness(stateOf(6));
     harness.requestSnapshotFor(2);
@@ -523,5 +552,34 @@ describe('snapshot receiver', () => {
     harness.inFlight.length = 0;
     harness.run();
     assert.equal(harness.receivers.get(2)?.findComplete({ index: 44, term: 4 })?.index, 44);
+  });
+
+  test('a second member cannot replace the transfer of a lost state, until the first one falls silent', () => {
+    const harness = new SnapshotHarness(stateOf(6), {}, [2, 3]);
+    harness.restoreIndexMin = 1;
+    harness.requestSnapshotFor(2);
+    harness.run(3);
+    const responseToOtherSender = () => {
+      const offer = { transferId: 1, group: 1, term: 5, index: 41, logTerm: 4, id: 'cd'.repeat(16), bytes: 600 };
+      harness.receivers.get(2)?.onOffer(3, offer);
+      harness.followerStreams.get(2)?.runCallbacks();
+      const ack = decodeSnapshotAck(harness.inFlight.findLast(({ to }) => to === 3)?.head ?? assert.fail());
+      return ack.kind === 'rejected' ? ack.code : ack.kind;
+    };
+    assert.equal(responseToOtherSender(), 'ERAFT_OVERLOADED');
+    harness.time.runTo(30_000);
+    assert.equal(responseToOtherSender(), 'progress');
+  });
+
+  test('after a failed installation, the next one waits', () => {
+    const harness = new SnapshotHarness(stateOf(6));
+    const receiver = harness.receivers.get(2) as SnapshotReceiver;
+    const snapshotMessage = { ...message, index: 40, logTerm: 4 };
+    receiver.onInstallFailed();
+    harness.requestSnapshotFor(2);
+    harness.run();
+    assert.equal(receiver.mayStep(snapshotMessage), false);
+    harness.time.runTo(30_000);
+    assert.equal(receiver.mayStep(snapshotMessage), true);
   });
 });

@@ -40,3 +40,11 @@ test('when shards change alternately, no shard version is deleted twice, even af
   const { shards = [] } = (await history.read(2 * LAYOUTS_KEPT + 1)) ?? {};
   assert.deepEqual(shards, [shardAfterMoves(1, 2 * LAYOUTS_KEPT), shardAfterMoves(2, 2 * LAYOUTS_KEPT + 1)]);
 });
+
+test("a former leader's layout does not overwrite the one that its successor has stored under that number", async () => {
+  const systemKeys = new MemorySystemKeys();
+  const [former, successor] = [new LayoutHistory(systemKeys), new LayoutHistory(systemKeys)];
+  await successor.record([shardAfterMoves(1, 1)]);
+  for (let attempt = 0; attempt < 2; attempt++) await former.record([shardAfterMoves(1, 2)]);
+  for (const number of [1, 2]) assert.deepEqual((await former.read(number))?.shards, [shardAfterMoves(1, number)]);
+});

@@ -5,7 +5,7 @@ import { MoveScheduler } from '../../../ts/placement/move-scheduler.js';
 import type { PlacementOverrides } from '../../../ts/placement/overrides.js';
 import { planPlacement } from '../../../ts/placement/plan.js';
 import type { PlanShard } from '../../../ts/placement/plan-input.js';
-import { sizeSplitLimit } from '../../../ts/placement/split-rules.js';
+import { checkAutoSplit, type SplitContext, sizeSplitLimit } from '../../../ts/placement/split-rules.js';
 import type { ShardDescriptor } from '../../../ts/proto/control-messages.js';
 
 const REPLICATION_FACTOR = 3;
@@ -117,4 +117,20 @@ test('a partly copied shard reserves the room for its remainder, and does not bl
   assert.deepEqual(movedGroups(100, [{ ...large }]), [large?.group]);
   assert.deepEqual(movedGroups(50, [{ ...large, learners: [4] }, { ...medium }]), [large?.group]);
   assert.deepEqual(movedGroups(50, [{ ...large, learners: [4] }, { ...small }]), [large?.group, small?.group]);
+});
+
+test('a delayed request for an automatic split is refused if the limit or the key range has changed', () => {
+  const shard = { group: 2, start: '', end: '', nodes: [1, 2, 3], bytes: 10 } as unknown as ShardDescriptor;
+  const context: SplitContext = {
+    shards: [shard],
+    nodes: idsUpTo(4).map((id) => ({ id, machine: '', zone: '', remainsInCluster: true, isHealthy: true })),
+    members: { voters: [1, 2, 3], learners: [4] },
+    replicationFactor: REPLICATION_FACTOR,
+    limits: { size: 100, load: 500 },
+    overrides: { pinnedNodes: new Map(), preferredLeaders: new Map() } as unknown as PlacementOverrides,
+  };
+  const isAllowed = (by: 'size' | 'load', limit: number, end = ''): boolean =>
+    checkAutoSplit({ type: 'autoSplit', by, limit, start: '', end: '' }, { ...shard, end }, context) === undefined;
+  assert.deepEqual([isAllowed('load', 500), isAllowed('size', 100)], [true, true]);
+  assert.deepEqual([isAllowed('load', 400), isAllowed('size', 50), isAllowed('load', 500, 'm')], [false, false, false]);
 });

@@ -31,6 +31,16 @@ const leaderOf = (cluster: TestCluster) =>
   [...cluster.replicas.values()].find((replica) => replica.raft.role === 'leader')?.id;
 
 describe('leadership transfer', () => {
+  for (const event of ['forceSnapshot', 'onPeerLostLog'] as const)
+    test(`a transfer ends if the transferee can no longer catch up from the log: ${event}`, () => {
+      const leader = clusterWithLeader().raft(1);
+      assert.ok(leader.transferLeadershipTo(2));
+      leader[event](3);
+      assert.equal(leader.transferee, 2);
+      leader[event](2);
+      assert.equal(leader.transferee, 0);
+    });
+
   test('with followers of mixed health, the healthiest one that can campaign becomes the leader', () => {
     const leaderAfterTransfer = (health: { readonly [id: number]: Health }) => {
       const cluster = clusterWithLeader(health);

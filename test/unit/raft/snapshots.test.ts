@@ -286,3 +286,12 @@ describe('a follower that receives a snapshot', () => {
     assert.throws(() => cluster.raft(1).onInstalled(5, confWithVoters(1, 2, 3)), InvariantError);
   });
 });
+
+test('a leader that has lost its state steps down before it installs a snapshot', () => {
+  const cluster = new TestCluster({ voters: [1, 2, 3] });
+  cluster.elect(1);
+  const raft = cluster.raft(1);
+  const { term, commit } = raft;
+  raft.restoreState({ index: commit, term });
+  assert.deepEqual([raft.role, raft.term, raft.installing], ['follower', term, true]);
+});
