@@ -46,6 +46,16 @@ export const NOT_RUN: readonly SkippedCommand[] = [
     check: (options) => assertAcceptsOptions('build/test/simulation/command.js', options),
   },
   {
+    pattern: /^node (scripts\/build\.mjs) --level slow$/,
+    reason: 'it rebuilds the checkout under test',
+    check: (script) => assert.ok(packageJson.scripts['test:coverage'].includes(`${script} --level slow`)),
+  },
+  {
+    pattern: /^npx c8 .* node (\S+) (.*)$/,
+    reason: 'it runs the simulator for minutes',
+    check: assertAcceptsOptions,
+  },
+  {
     pattern: /^npm (?:run )?(start|build|test|pack:all|pack:server|proto|docs)$/,
     reason:
       'these scripts rebuild the checkout under test; test/integration/cli, test/e2e/package, test/unit/checks and test/nightly/docs run the steps after the build',
