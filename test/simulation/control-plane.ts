@@ -22,7 +22,13 @@ export function withControlPlaneProfile(options: RunOptions): RunOptions {
     checksReadiness: prng.chance(0.1),
     deepCheckEvery: 512,
     observeEveryMs: 50,
+    ...drawSplitLoad(options),
   };
+}
+
+/** A shard splits by load only if there are more nodes than it has replicas. See hot-range-workload.ts. */
+function drawSplitLoad({ seed, nodes }: RunOptions) {
+  return { splitLoad: nodes > 3 && new Prng(seed, 'split load').chance(0.3) ? 10 : 0 } satisfies Partial<RunOptions>;
 }
 
 /** Two slow clients. Their few calls still show a lost write or a stale read. */

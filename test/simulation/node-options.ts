@@ -49,7 +49,8 @@ export function nodeOptions(options: RunOptions): Partial<KvNodeOptions> {
       replaceAfterMs: options.replaceAfterMs,
       autopilotDelayMs: options.autopilotDelayMs,
       checkIntervalMs: options.checkIntervalMs,
-      splitAfterMs: 3_000, // how long high load must last before a shard splits; the default is longer than a whole run
+      // How long high load must last before a shard splits. Under faults, few leaders last for several seconds.
+      splitAfterMs: options.splitLoad > 0 ? 750 : 3_000,
       proposalFramesMax: options.proposalFramesMax,
       readFramesMax: options.readFramesMax,
       waitingFramesMax: options.waitingFramesMax,

@@ -21,6 +21,7 @@
 // - coordination-workload.ts: watches, locks and TTLs
 // - lease-workload.ts: reads under leases, and changes of their setting
 // - redis-workload.ts, access-workload.ts: Redis pipelines, transactions and scripts; users and revocations
+// - hot-range-workload.ts: reads that make shards split by load
 // - queue-workload.ts: a job queue made of Redis collections
 // - backup-workload.ts, restore-check.ts: backups during idempotent writes, and their restore
 // - continuous-backup-workload.ts: continuous backup to an unreliable target
@@ -53,6 +54,7 @@ import { FAULT_INJECTORS } from './faults/index.js';
 import type { FaultName } from './faults/names.js';
 import { disturbStart } from './faults/start.js';
 import { withdrawStoreDamage } from './faults/store.js';
+import { startHotRangeWorkload } from './hot-range-workload.js';
 import { InvariantChecker, Violation } from './invariant-checker.js';
 import { LeaseWorkload } from './lease-workload.js';
 import { type History, HistoryRecorder } from './linearizability/history.js';
@@ -538,6 +540,7 @@ export class Simulation implements SimulationContext {
     new PopWorkload(this.#workloadDeps).start();
     new RedisWorkload(this.#workloadDeps).start();
     startBudgetWorkload(this, this.#workloadDeps);
+    startHotRangeWorkload({ sim: this, checker: () => this.checker, keys: this.#workload.keys });
     const groupOf = (key: string): number => this.checker.groupOf(key);
     new LeaseWorkload({ sim: this, history: this.history, keys: this.#workload.keys, groupOf }).start();
   }
