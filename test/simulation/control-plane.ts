@@ -23,12 +23,18 @@ export function withControlPlaneProfile(options: RunOptions): RunOptions {
     deepCheckEvery: 512,
     observeEveryMs: 50,
     ...drawSplitLoad(options),
+    ...drawOptionalOperations(options),
   };
 }
 
 /** A shard splits by load only if there are more nodes than it has replicas. See hot-range-workload.ts. */
 function drawSplitLoad({ seed, nodes }: RunOptions) {
   return { splitLoad: nodes > 3 && new Prng(seed, 'split load').chance(0.3) ? 10 : 0 } satisfies Partial<RunOptions>;
+}
+
+function drawOptionalOperations({ seed, overlaps }: RunOptions) {
+  const upgrades = new Prng(seed, 'has upgrade').subset(['upgrade'] as const, 0.2);
+  return { overlaps: [...overlaps, ...upgrades] } satisfies Partial<RunOptions>;
 }
 
 /** Two slow clients. Their few calls still show a lost write or a stale read. */

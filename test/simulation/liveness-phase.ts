@@ -27,6 +27,7 @@ import type { MembershipChanger } from './members/membership-changer.js';
 import type { NodeReplacer } from './members/node-replacer.js';
 import { hasPendingVoteMove } from './members/pending-vote-moves.js';
 import type { PlacementChanger } from './members/placement-changer.js';
+import type { RollingUpgrader } from './members/rolling-upgrader.js';
 import { watchForSlowLearner } from './members/slow-learners.js';
 import type { SimulatedNode } from './node.js';
 import { type ProcessSupervisor, RESTART_MS } from './process-supervisor.js';
@@ -56,6 +57,7 @@ export interface LivenessPhaseDeps {
   readonly membershipChanger: MembershipChanger;
   readonly nodeReplacer: NodeReplacer;
   readonly placementChanger: PlacementChanger;
+  readonly upgrader: RollingUpgrader;
   readonly stepper: TimeStepper;
   /** The workload that exercises key expiry and watches. */
   readonly coordination: CoordinationWorkload;
@@ -186,6 +188,7 @@ export class LivenessPhase {
     await this.#awaitMembershipChangesUnderLoad();
     await stepper.runUntil('all split and move requests to finish', () => placementChanger.isIdle);
     await this.#awaitReplacementsUnderLoad();
+    await this.#deps.upgrader.finish(stepper);
     const succeededBefore = workloadRunner.succeeded;
     await stepper.runFor(this.#deps.options.serveMs);
     if (keys.some(this.#isServed))

@@ -2,6 +2,7 @@
 // real node (`KvNode`). It hosts several Raft groups, one of which is the meta group with the cluster's metadata.
 
 import { EraftError } from '../../ts/base/errors.js';
+import type { Build } from '../../ts/base/feature-level.js';
 import type { Labels } from '../../ts/base/labels.js';
 import type { Logger } from '../../ts/base/logger.js';
 import { SIMULATED_MEMORY_BYTES } from '../../ts/base/memory-budget.js';
@@ -206,6 +207,11 @@ export class SimulatedNode extends SimulatedDisk {
   /** The Raft core of the meta group. Null while the node is down or has failed. */
   get raft(): RaftNode | null {
     return this.multiRaft?.metaReplica.inspect().raft ?? null;
+  }
+
+  /** The eraft version of the current process. Undefined while the node is down or has failed. */
+  get runningBuild(): Build | undefined {
+    return this.kvNode === null ? undefined : this.multiRaft?.membership.build;
   }
 
   get running(): boolean {

@@ -5,7 +5,7 @@ import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
 import { Prng } from '../../ts/simulation/prng.js';
 import { withControlPlaneProfile } from './control-plane.js';
 import { DAMAGE_FAULTS, FAULTS, type FaultName, OPT_IN_FAULTS, SHUTDOWN_FAULTS, SPACE_FAULTS } from './faults/names.js';
-import { ACTIVITIES } from './overlaps/names.js';
+import { ACTIVITIES, COMMON_ACTIVITIES } from './overlaps/names.js';
 import { DEFAULT_PROFILE, type Profile, type RunOptions } from './run-options.js';
 
 /**
@@ -44,7 +44,7 @@ function withOverlaps(options: RunOptions, prng: Prng): RunOptions {
   const changesMembers = prng.chance(0.6);
   return {
     ...options,
-    overlaps: ACTIVITIES,
+    overlaps: COMMON_ACTIVITIES,
     bulkDelayMs: prng.pick([100, 250, 500, 1_000]),
     replicasMin: isRedundant ? 3 : 1,
     nodes: isRedundant ? 5 : changesMembers ? 4 : 3,

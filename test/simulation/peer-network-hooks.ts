@@ -1,5 +1,6 @@
 import type { Trace } from '../../ts/simulation/trace.js';
 import { isRaftFrame } from '../../ts/transport/memory-network.js';
+import { NEXT_BUILD } from '../support/next-build.js';
 import type { Cluster } from './cluster.js';
 import { decodeRaftMessages, type InvariantChecker } from './invariant-checker.js';
 import type { BitFlip, CorruptingNetworkFaults } from './network-faults.js';
@@ -44,7 +45,9 @@ export function installPeerNetworkHooks(
       );
   };
   hub.onInvalidFrame = (from, to, error) => {
-    if (bitFlip === null)
+    // A node that was downgraded just as the feature level rose rejects the entry that raises it.
+    const isTooOld = String(error).includes(NEXT_BUILD.version) && cluster.node(to).runningBuild !== NEXT_BUILD;
+    if (bitFlip === null && !isTooOld)
       checker().fail('IntactFrameAccepted', `node ${to} rejects an intact frame from node ${from}: ${error}`);
   };
   hub.onDelivery = (from, to, frame) => {

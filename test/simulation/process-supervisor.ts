@@ -25,6 +25,8 @@ export interface ProcessSupervisorDeps {
   readonly enqueueTask: (run: () => Promise<void>) => void;
   /** Called just before a process starts. It may inject a disk fault. */
   readonly beforeStart: (node: SimulatedNode) => void;
+  /** Called when a start has failed with ERAFT_VERSION. Returns whether that was expected. */
+  readonly onVersionRefused: (node: SimulatedNode) => boolean;
   readonly report: (event: RunEvent) => void;
   /** Reports a violation of the named invariant. */
   readonly fail: (invariant: string, message: string) => void;
@@ -99,7 +101,8 @@ export class ProcessSupervisor {
     }
     // NoFalseLogLoss checks the cause of ERAFT_LOG_LOST.
     const isLogLost = code === 'ERAFT_LOG_LOST';
-    if (!isLogLost && !this.expectedFailures.isExpectedOpenError(node, error)) {
+    const isTooOld = code === 'ERAFT_VERSION' && this.#deps.onVersionRefused(node);
+    if (!isLogLost && !isTooOld && !this.expectedFailures.isExpectedOpenError(node, error)) {
       const details = error instanceof Error ? (error.stack ?? error.message) : String(error);
       fail('OpenFailed', `node ${node.id}: ${details}`);
     }

@@ -26,7 +26,7 @@
 // - backup-workload.ts, restore-check.ts: backups during idempotent writes, and their restore
 // - continuous-backup-workload.ts: continuous backup to an unreliable target
 // - faults/, fault-budget.ts: the faults, and the limits on destructive ones
-// - members/: simulated administrators who change the membership, replace lost nodes, and split and move shards
+// - members/: simulated administrators who change the membership, replace and upgrade nodes, and split and move shards
 // - overlaps/: starts operations and faults during the phases of long operations, and counts those pairs
 // - shard-copies.ts, store-condition.ts: which nodes have an intact copy of each shard
 // - invariants/, disk-image.ts: the invariants, and the model of a disk that they use
@@ -62,6 +62,7 @@ import { LivenessPhase } from './liveness-phase.js';
 import { MembershipChanger, type MembershipChangerDeps } from './members/membership-changer.js';
 import { NodeReplacer } from './members/node-replacer.js';
 import { PlacementChanger } from './members/placement-changer.js';
+import { RollingUpgrader } from './members/rolling-upgrader.js';
 import { CorruptingNetworkFaults } from './network-faults.js';
 import type { SimulatedNode } from './node.js';
 import { nodeLabels, nodeOptions, ROOT_TOKEN } from './node-options.js';
@@ -154,10 +155,11 @@ export class Simulation implements SimulationContext {
   /** Advances virtual time, and checks the invariants after each event. */
   readonly #stepper: TimeStepper;
   readonly #supervisor: ProcessSupervisor;
-  // The next three fields are the simulated administrators.
+  // The next fields are the simulated administrators.
   readonly #membershipChanger: MembershipChanger;
   readonly #nodeReplacer: NodeReplacer;
   readonly #placementChanger: PlacementChanger;
+  readonly #upgrader: RollingUpgrader;
   readonly #livenessPhase: LivenessPhase;
   /** The workload of watches, locks and TTLs. */
   readonly #coordination: CoordinationWorkload;
@@ -209,6 +211,7 @@ export class Simulation implements SimulationContext {
         const fault = disturbStart(this, startPrng, node);
         if (fault !== null) this.trace.recordEvent(fault);
       },
+      onVersionRefused: (node) => this.#upgrader.onVersionRefused(node),
       report: (event) => this.report(event),
       fail: (invariant, message) => this.checker.fail(invariant, message),
     });
@@ -218,6 +221,7 @@ export class Simulation implements SimulationContext {
       { ...membershipDeps, prng: new Prng(options.seed, 'caretaker') },
       this.#membershipChanger,
     );
+    this.#upgrader = new RollingUpgrader({ ...membershipDeps, prng: new Prng(options.seed, 'upgrades') });
     this.#workload = new Workload(options, new Prng(options.seed, 'workload'));
     this.#placementChanger = new PlacementChanger({
       sim: this,
@@ -333,6 +337,7 @@ export class Simulation implements SimulationContext {
       membershipChanger: this.#membershipChanger,
       nodeReplacer: this.#nodeReplacer,
       placementChanger: this.#placementChanger,
+      upgrader: this.#upgrader,
       stepper: this.#stepper,
       coordination: this.#coordination,
       faultBudget: () => this.faultBudget,
@@ -354,6 +359,7 @@ export class Simulation implements SimulationContext {
       meanIntervalMs: this.options.membershipEveryMs,
       startNode: (node) => {
         this.checker.addNodes(node);
+        this.#upgrader.onNodeAdded(node);
         this.#supervisor.start(node);
       },
       discard: (node) => this.#supervisor.discard(node),
@@ -411,6 +417,7 @@ export class Simulation implements SimulationContext {
       copies: this.#copies,
       placementChanger: this.#placementChanger,
       membershipChanger: this.#membershipChanger,
+      upgrader: this.#upgrader,
       backupWorkload: this.#backupWorkload,
       splitKeys: this.#workload.keys,
       injectFault: (name, targets) => this.injectFault(name, targets),
@@ -520,6 +527,7 @@ export class Simulation implements SimulationContext {
     this.#placementChanger.start();
     if (this.#isSharded) this.#nodeReplacer.start();
     if (options.faults.length > 0) this.#scheduleNextFault();
+    this.#upgrader.start();
     this.#overlaps.start();
     await this.#stepper.runFor(options.safetyMs);
     this.isHealed = true;
@@ -606,9 +614,10 @@ export class Simulation implements SimulationContext {
     if (this.isHealed) return;
     const requestedCountOf = (group: number) => this.#placementChanger.requestedCountOf(group);
     const isBackupRunning = this.#backupWorkload.isDownloading;
-    this.#overlaps.update(
-      observePhases({ nodes, groups: checker.groups, copies: this.#copies, requestedCountOf, isBackupRunning }),
-    );
+    this.#overlaps.update([
+      ...observePhases({ nodes, groups: checker.groups, copies: this.#copies, requestedCountOf, isBackupRunning }),
+      ...this.#upgrader.phases,
+    ]);
   }
 
   /**
@@ -621,6 +630,7 @@ export class Simulation implements SimulationContext {
     if (raft !== null) node.conf = raft.conf;
     if (!node.hasBeenMember && multiRaft?.membership.state === 'member') node.hasBeenMember = true;
     if (raft?.role === 'leader') this.#leaderTerms.add(raft.term);
+    this.#upgrader.observe(node);
     if (node.failure === null || node.kvNode === null) return;
     this.report({ event: 'replica-failed', operation: failedOperation(node.failure) });
     this.#supervisor.onNodeFailed(node);

@@ -7,15 +7,12 @@ import { BUILD } from '../../../ts/base/version.js';
 import { goldenFile } from '../../support/golden.js';
 import { AppendClient, checkAppendHistory } from '../../support/kv/append-workload.js';
 import { assertMentions, goldenErrors, maskNumbers } from '../../support/messages.js';
+import { NEW_LEVEL, NEXT_BUILD, OLD_LEVEL } from '../../support/next-build.js';
 import { errorCodeOrKind, membersFrame, putFrame, readFrame } from '../../support/simulated/frames.js';
 import { changeMembership, joinNode } from '../../support/simulated/membership.js';
 import { FrameClient, Simulation } from '../../support/simulated/simulation.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
-
-const OLD_LEVEL = highestLevel(BUILD.levels).number;
-const NEW_LEVEL = OLD_LEVEL + 1;
-const NEXT_BUILD: Build = { version: '99.0.0', levels: [...BUILD.levels, { number: NEW_LEVEL, since: '99.0.0' }] };
 
 /** Returns the active feature level, according to node `id`. */
 function featureLevel(sim: Simulation, id = sim.waitForLeader()): number {

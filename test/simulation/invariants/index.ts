@@ -11,6 +11,7 @@ import { CommittedOnQuorum } from './committed-on-quorum.js';
 import { ControlWorkIsTriggered } from './control-work-is-triggered.js';
 import { DurableAsReported } from './durable-as-reported.js';
 import { ElectionSafety } from './election-safety.js';
+import { FeatureLevelSupported } from './feature-level-supported.js';
 import { IndexOrder } from './index-order.js';
 import { LeaderCompleteness } from './leader-completeness.js';
 import { LeaseHolderComplete } from './lease-holder-complete.js';
@@ -69,6 +70,7 @@ export const CLUSTER_INVARIANTS: readonly ((context: Pick<GroupContext, 'fail'>)
   (context) => new OneCluster(context),
   (context) => new NoFalseLogLoss(context),
   (context) => new LogLossIsFinal(context),
+  (context) => new FeatureLevelSupported(context),
   (context) => new SplitDeterministic(context),
   (context) => new RejectedNotApplied(context),
   (context) => new ResponseMatchesRequest(context),

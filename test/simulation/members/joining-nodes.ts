@@ -6,6 +6,8 @@ import type { SimulatedNode } from '../node.js';
 import { sendMembershipRequest } from './admin-requests.js';
 
 const RETRY_MS = 100;
+/** Retrying cannot help if the cluster has recorded another data directory for the node, or refuses its version. */
+const FINAL_ERRORS: readonly string[] = ['ERAFT_IDENTITY_MISMATCH', 'ERAFT_VERSION'];
 
 const cancelledError = (): EraftError => new EraftError('ERAFT_UNAVAILABLE', 'the simulator cancelled the join');
 
@@ -84,8 +86,7 @@ export class JoiningNodes {
     const sim = this.#sim;
     sendMembershipRequest(sim, { type: 'join', ...joinRequest }, (response) => {
       if (!this.#pending.has(node)) return;
-      // Retrying cannot help: the cluster has recorded another data directory for this node.
-      if (response?.kind === 'error' && response.error.code === 'ERAFT_IDENTITY_MISMATCH') {
+      if (response?.kind === 'error' && FINAL_ERRORS.includes(response.error.code)) {
         this.cancelJoin(node, response.error);
         return;
       }

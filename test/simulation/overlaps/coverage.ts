@@ -2,7 +2,9 @@
 import {
   ACTIVITIES,
   type Activity,
+  COMMON_ACTIVITIES,
   FAULT_KINDS,
+  isOperation,
   OPERATIONS,
   type Operation,
   operationOf,
@@ -35,19 +37,23 @@ export function isReached(counts: PairCounts, activities: readonly Activity[], p
 }
 
 /**
- * Describes what the runs have not reached. Each activity must have started during each operation, and some operation
- * and some fault during each phase. Every single pair takes more runs, because some phases last a few milliseconds.
+ * Describes what the runs have not reached. Each common activity must have started during each common operation, and
+ * some operation and some fault during each of its phases. Every single pair takes more runs, because some phases last
+ * a few milliseconds.
  */
 export function missingPairs(counts: PairCounts): string[] {
-  const byOperation = OPERATIONS.flatMap((operation) =>
-    ACTIVITIES.filter((activity) => !isReached(counts, [activity], phasesOf(operation))).map(
+  const operations = COMMON_ACTIVITIES.filter(isOperation);
+  const byOperation = operations.flatMap((operation) =>
+    COMMON_ACTIVITIES.filter((activity) => !isReached(counts, [activity], phasesOf(operation))).map(
       (activity) => `${activity} during ${operation}`,
     ),
   );
-  const byPhase = ALL_PHASES.flatMap((phase) => [
-    ...(isReached(counts, OPERATIONS, [phase]) ? [] : [`any operation during ${phase}`]),
-    ...(isReached(counts, FAULT_KINDS, [phase]) ? [] : [`any fault during ${phase}`]),
-  ]);
+  const byPhase = operations
+    .flatMap(phasesOf)
+    .flatMap((phase) => [
+      ...(isReached(counts, OPERATIONS, [phase]) ? [] : [`any operation during ${phase}`]),
+      ...(isReached(counts, FAULT_KINDS, [phase]) ? [] : [`any fault during ${phase}`]),
+    ]);
   return [...byOperation.filter((pair) => !(pair in EXCLUDED_PAIRS)), ...byPhase];
 }
 

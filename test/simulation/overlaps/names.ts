@@ -11,6 +11,7 @@ export const PHASES = {
   snapshot: ['sending', 'installing'],
   transaction: ['locked'],
   backup: ['downloading'],
+  upgrade: ['restarting', 'mixed-versions', 'raising-level'],
 } as const;
 
 export type Operation = keyof typeof PHASES;
@@ -31,6 +32,11 @@ export type Activity = Operation | FaultKind;
 export const OPERATIONS = Object.keys(PHASES) as readonly Operation[];
 export const FAULT_KINDS = Object.keys(FAULTS_BY_KIND) as readonly FaultKind[];
 export const ACTIVITIES: readonly Activity[] = [...OPERATIONS, ...FAULT_KINDS];
+
+/** Only a share of the control-plane seeds has these operations. */
+const OPTIONAL_OPERATIONS: readonly Activity[] = ['upgrade'];
+/** The activities of every run in which operations overlap. */
+export const COMMON_ACTIVITIES = ACTIVITIES.filter((activity) => !OPTIONAL_OPERATIONS.includes(activity));
 
 export function isOperation(activity: Activity): activity is Operation {
   return activity in PHASES;

@@ -10,6 +10,7 @@ import type { GroupChecker } from '../group-checker.js';
 import type { InvariantChecker } from '../invariant-checker.js';
 import type { MembershipChanger } from '../members/membership-changer.js';
 import { type PlacementChanger, toBase64 } from '../members/placement-changer.js';
+import type { RollingUpgrader } from '../members/rolling-upgrader.js';
 import type { SimulatedNode } from '../node.js';
 import type { ShardCopies } from '../shard-copies.js';
 import { type Activity, FAULTS_BY_KIND, type FaultKind } from './names.js';
@@ -35,6 +36,7 @@ export interface StartersDeps {
   readonly copies: ShardCopies;
   readonly placementChanger: PlacementChanger;
   readonly membershipChanger: MembershipChanger;
+  readonly upgrader: RollingUpgrader;
   readonly backupWorkload: BackupWorkload;
   readonly splitKeys: readonly string[];
   /** Returns false if the fault has found no target. */
@@ -75,6 +77,8 @@ export class Starters {
         return false; // the clients start them all the time
       case 'backup':
         return backupWorkload.startNow();
+      case 'upgrade':
+        return this.#deps.upgrader.step(focus.nodes);
       default:
         return this.#injectFault(activity, focus);
     }
