@@ -102,6 +102,13 @@ function addEntry(entries: Map<string, BackupEntry>, key: Buffer, row: Buffer): 
   entries.set(key.toString('utf8', KEY_OFFSET), { value, revision: Number(row.readBigUInt64LE(1)) });
 }
 
+/** Returns the entries of a file's first snapshot by key. */
+export function readSnapshotEntries(file: Buffer): Map<string, BackupEntry> {
+  const entries = new Map<string, BackupEntry>();
+  readSnapshotFile(file, 0, (key, value) => addEntry(entries, key, value));
+  return entries;
+}
+
 /** Returns all rows of a file's first snapshot, with the keys in Latin-1 and the values in hex. */
 export function readSnapshotRows(file: Buffer): Map<string, string> {
   const rows = new Map<string, string>();

@@ -2,6 +2,7 @@
 // goes to its clients' calls and to its final checks. This profile keeps the operations, and little of the rest.
 import { KiB, LIMITS } from '../../ts/base/limits.js';
 import { Prng } from '../../ts/simulation/prng.js';
+import { OPTIONAL_OPERATIONS } from './overlaps/names.js';
 import type { RunOptions } from './run-options.js';
 
 /** @param options - The options of a run in which long operations overlap. */
@@ -33,8 +34,10 @@ function drawSplitLoad({ seed, nodes }: RunOptions) {
 }
 
 function drawOptionalOperations({ seed, overlaps }: RunOptions) {
-  const upgrades = new Prng(seed, 'has upgrade').subset(['upgrade'] as const, 0.2);
-  return { overlaps: [...overlaps, ...upgrades] } satisfies Partial<RunOptions>;
+  const operations = new Prng(seed, 'optional operations').subset(OPTIONAL_OPERATIONS, 0.2);
+  // Only the background checks find a diverged replica.
+  const checkIntervalMs = operations.includes('divergence') ? 4_000 : 0;
+  return { overlaps: [...overlaps, ...operations], checkIntervalMs } satisfies Partial<RunOptions>;
 }
 
 /** Two slow clients. Their few calls still show a lost write or a stale read. */
@@ -56,6 +59,5 @@ function drawLightLoad(prng: Prng) {
     backupWorkload: false,
     directReads: false,
     readLeaseMs: 0,
-    checkIntervalMs: 0,
   } satisfies Partial<RunOptions>;
 }

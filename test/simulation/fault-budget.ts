@@ -10,7 +10,7 @@
 // for a key to stay unavailable once all nodes are running.
 //
 // A damaged store keeps its log, and so its vote. Any number of stores may be damaged at once, as long as each group
-// keeps one intact copy (shard-copies.ts).
+// keeps one intact copy (shard-copies.ts). A diverged replica counts as failed, even before a check has found it.
 import type { Replica } from '../../ts/multiraft/replica.js';
 import { META_GROUP } from '../../ts/proto/frame.js';
 import { isDecommissioning } from '../../ts/proto/group-conf.js';
@@ -21,6 +21,7 @@ import type { Cluster } from './cluster.js';
 import type { GroupChecker } from './group-checker.js';
 import type { SimulatedNode } from './node.js';
 import { mayBeChanging, type ShardCopies } from './shard-copies.js';
+import type { TrackedReplica } from './tracked-replica.js';
 
 /** A shard that has permanently lost its quorum. */
 interface LostShard {
@@ -106,6 +107,13 @@ export class FaultBudget {
     return node.running && survivesInMetaGroup && this.#groupsOn(node).every(survives);
   }
 
+  /** Returns whether the group would keep an intact copy, and has no lost disk. Its shard may be moving or splitting. */
+  canAlterData(group: GroupChecker, { node, raft }: TrackedReplica): boolean {
+    if (!node.running || node.storeCondition.phase !== 'intact' || raft === null || raft.installing) return false;
+    const { allVoters } = raft.conf;
+    return !allVoters.some((id) => this.#hasFailed(nodeOf(id))) && this.#hasCopyWithout(group, node);
+  }
+
   /** Returns the live groups of which the node is a member, or is about to become one. */
   #groupsOn(node: SimulatedNode): GroupChecker[] {
     const isOnNode = (group: GroupChecker): boolean =>
@@ -115,10 +123,10 @@ export class FaultBudget {
     return this.#groups().filter((group) => !this.isShardLost(group.group) && isOnNode(group));
   }
 
-  /** Returns the replicas on other nodes that are running with an intact log. */
+  /** Returns the replicas on other nodes that are running with an intact log, and have not diverged. */
   #peersOf({ replicas }: GroupChecker, node: SimulatedNode): Replica[] {
     const others = replicas.filter((other) => other.node !== node && other.node.running && !this.isLost(other.node));
-    return others.flatMap(({ runningReplica }) => runningReplica ?? []);
+    return others.filter((other) => !hasDiverged(other)).flatMap(({ runningReplica }) => runningReplica ?? []);
   }
 
   /** Returns whether another voter has an intact copy, and all entries that any replica has compacted. */
@@ -146,7 +154,9 @@ export class FaultBudget {
 
   get #isAnyStoreDamaged(): boolean {
     const conf = this.stableConf;
-    return conf !== null && this.membersOf(conf).some(({ hasDamagedStore }) => hasDamagedStore);
+    const isDamaged = ({ hasDamagedStore, tracker }: SimulatedNode): boolean =>
+      hasDamagedStore || [...tracker.all].some(hasDiverged);
+    return conf !== null && this.membersOf(conf).some(isDamaged);
   }
 
   #canMetaGroupLoseDisk(node: SimulatedNode): boolean {
@@ -270,6 +280,10 @@ export class FaultBudget {
  */
 function maxLostDisks(voters: number): number {
   return Math.min(Math.ceil(voters / 2) - 1, voters % 2 === 1 ? 2 : 1);
+}
+
+function hasDiverged({ alteredKeys, runningReplica }: TrackedReplica): boolean {
+  return alteredKeys.size > 0 || runningReplica?.isDiverged === true;
 }
 
 function isSameConf(one: RaftConfiguration | null, other: RaftConfiguration): boolean {

@@ -26,6 +26,8 @@ export interface GroupContext {
   readonly replicas: readonly TrackedReplica[];
   /** All entries that any replica has committed. The entry with log index i is at position i - 1. */
   readonly committed: readonly CommittedEntry[];
+  /** Whether a replica may have diverged, or one of an ancestor's before the split, whose verdict a child inherits. */
+  readonly mayBeDisputed: boolean;
   /** Appends an entry to `committed`. */
   commit(entry: EntryHeader): void;
   /** Returns the group's key range after entry `index` is applied. */
@@ -90,6 +92,8 @@ export class GroupChecker implements GroupContext {
   readonly origin: SplitOrigin | null;
   readonly replicas: TrackedReplica[] = [];
   readonly committed: CommittedEntry[];
+  /** Set on a child if its parent `mayBeDisputed` at the split. */
+  mayInheritDispute = false;
   readonly #fail: GroupContext['fail'];
   /** The group's key ranges over time, each with the log index at which it takes effect. */
   readonly #ranges: { readonly from: number; readonly range: ShardRange }[];
@@ -117,6 +121,10 @@ export class GroupChecker implements GroupContext {
     this.#sendHooks = withHook(invariants, 'onSend');
     this.#afterEventHooks = withHook(invariants, 'afterEvent');
     this.#deepCheckHooks = withHook(invariants, 'deepCheck');
+  }
+
+  get mayBeDisputed(): boolean {
+    return this.mayInheritDispute || this.replicas.some(({ mayHaveDiverged }) => mayHaveDiverged);
   }
 
   get runningReplicas(): Replica[] {

@@ -124,7 +124,9 @@ export class InvariantChecker implements ReplicaObserver {
         'SplitDeterministic',
         `node ${node.id} has a replica of group ${group}, which no committed split created`,
       );
-    return this.#addGroup(group, { origin, range, committed });
+    const child = this.#addGroup(group, { origin, range, committed });
+    child.mayInheritDispute = parent?.mayBeDisputed === true;
+    return child;
   }
 
   onRecovered(replica: TrackedReplica, recovered: RecoveredLog | null): void {

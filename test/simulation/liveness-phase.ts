@@ -19,6 +19,7 @@ import type { ClientLoops } from './client-loops.js';
 import type { ClientNetwork } from './client-network.js';
 import type { Cluster } from './cluster.js';
 import type { CoordinationWorkload } from './coordination-workload.js';
+import type { DivergenceRepairer } from './divergence/repairer.js';
 import type { FaultBudget } from './fault-budget.js';
 import type { RunEvent } from './faults/context.js';
 import type { GroupChecker } from './group-checker.js';
@@ -57,6 +58,7 @@ export interface LivenessPhaseDeps {
   readonly membershipChanger: MembershipChanger;
   readonly nodeReplacer: NodeReplacer;
   readonly placementChanger: PlacementChanger;
+  readonly repairer: DivergenceRepairer;
   readonly upgrader: RollingUpgrader;
   readonly stepper: TimeStepper;
   /** The workload that exercises key expiry and watches. */
@@ -223,6 +225,7 @@ export class LivenessPhase {
       // Check every shard, because the first check sets its target index.
       shards.map((shard) => this.#hasShardConverged(shard)).every(Boolean),
     );
+    await this.#deps.repairer.finish(stepper);
     await stepper.runUntil('all transaction locks to be resolved', () =>
       this.#txnLocks.every((lock) => this.#isUnresolvable(lock)),
     );

@@ -26,6 +26,7 @@ import { injectStoreDamage, type StoreDamage, setMemoryDiskSessionLimit } from '
 import { SimulatedDisk } from './disk.js';
 import { ObservedStorage } from './observed-storage.js';
 import { type ReplicaObserver, ReplicaTracker } from './replica-tracker.js';
+import type { SnapshotEvent } from './storage-observer.js';
 import { StoreCondition } from './store-condition.js';
 import { SuspendableClock } from './suspendable-clock.js';
 import { WallClock } from './wall-clock.js';
@@ -71,6 +72,7 @@ export interface NodeObserver extends ReplicaObserver {
    * valid only during the call.
    */
   onRecords?(records: Uint8Array, start: number, end: number): void;
+  onSnapshot?(node: SimulatedNode, event: SnapshotEvent): void;
   /** Called during a graceful stop, after the node has sent its last responses. */
   onStopping?(node: SimulatedNode): void;
   /** Called when a start has succeeded. */
@@ -115,6 +117,8 @@ export class SimulatedNode extends SimulatedDisk {
   hasBeenMember = false;
   /** Set by a test that has changed this node's data (`Storage.alterValue`), so that its replicas may diverge. */
   hasAlteredData = false;
+  /** The groups in which the node may differ from a quorum, or may have done so. See divergence/altered-data.ts. */
+  readonly divergentGroups = new Set<number>();
   /** True from `damageStore` until the node has rebuilt its store. */
   hasDamagedStore = false;
   wasStoreEverDamaged = false;
@@ -294,6 +298,7 @@ export class SimulatedNode extends SimulatedDisk {
         wasNearlyFull ||= this.diskSpace !== undefined;
         return this.diskSpace;
       },
+      onSnapshot: (event) => observer.onSnapshot?.(this, event),
       onDiscardStarted: () => {
         this.hasDiscardedForSpace ||= wasNearlyFull;
         this.storeCondition.onDiscardStarted();

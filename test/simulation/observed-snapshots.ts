@@ -44,10 +44,12 @@ export class ObservedSnapshots implements SnapshotStore {
       if (stateMachine.appliedIndex(group) < index) continue;
       this.#installing.delete(group);
       this.#tracker.onInstallFinished(group);
+      this.#observer.onSnapshot({ kind: 'installed', group });
     }
   }
 
   openSnapshot(group: number, tag: number): void {
+    this.#observer.onSnapshot({ kind: 'opened', group });
     this.#inner.openSnapshot(group, tag);
     this.#observer.onWorkQueued();
   }
@@ -94,11 +96,13 @@ export class ObservedSnapshots implements SnapshotStore {
   }
 
   beginReceive(...args: Parameters<SnapshotStore['beginReceive']>): void {
+    this.#observer.onSnapshot({ kind: 'announced', group: args[0] });
     this.#inner.beginReceive(...args);
     this.#observer.onWorkQueued();
   }
 
   receiveChunk(...args: Parameters<SnapshotStore['receiveChunk']>): void {
+    this.#observer.onSnapshot({ kind: 'chunk', group: args[0], bytes: args[1] });
     this.#inner.receiveChunk(...args);
     this.#observer.onWorkQueued();
   }
@@ -107,6 +111,7 @@ export class ObservedSnapshots implements SnapshotStore {
     const [group, index, term, tag] = args;
     this.#installing.set(group, index);
     this.#tracker.onInstallStarted(group, index, term);
+    this.#observer.onSnapshot({ kind: 'installing', group });
     this.#callbacks.set(tag, (status) => {
       if (status !== 0 && this.#installing.delete(group)) this.#tracker.onInstallFailed(group);
     });

@@ -1,8 +1,8 @@
 // Follows which nodes hold each group's state, and checks this invariant:
 //
 // IntactCopyRemains: a member of each group's committed configuration has an *intact copy*, which is the group's state
-// in a store without damage, on a node with an intact log. The fault budget never damages the last one, so only the
-// cluster can have given it up.
+// in a store without damage, on a node with an intact log, and not marked as diverged. The fault budget never damages
+// the last one, so only the cluster can have given it up.
 //
 // The cluster cannot act on damage that no node has noticed, and an ordinary move does not scrub its target. If it
 // relies on a store whose damage was unknown when the change began, the simulator withdraws that damage instead.
@@ -66,11 +66,12 @@ export class ShardCopies {
 
   /** A node that was removed from the group and added again deletes its old replica, so that one does not count. */
   #holdersOf(group: GroupChecker): SimulatedNode[] {
+    const marked = this.confOf(group)?.verdict?.diverged.map(nodeOf) ?? [];
     const isMember = (replica: TrackedReplica | undefined): boolean =>
       replica === undefined || this.confOf(group)?.members.has(replica.id) === true;
-    return this.membersOf(group).filter(
-      (node) => isMember(node.tracker.find(group.group)) && this.#appliedIndexOf(group, node) !== undefined,
-    );
+    return this.membersOf(group)
+      .filter(({ id }) => !marked.includes(id))
+      .filter((node) => isMember(node.tracker.find(group.group)) && this.#appliedIndexOf(group, node) !== undefined);
   }
 
   /** A node that has yet to apply the split which created the group has the group's state within that of the parent. */

@@ -27,6 +27,7 @@
 // - continuous-backup-workload.ts: continuous backup to an unreliable target
 // - faults/, fault-budget.ts: the faults, and the limits on destructive ones
 // - members/: simulated administrators who change the membership, replace and upgrade nodes, and split and move shards
+// - divergence/: replicas whose data is altered, and their repair
 // - overlaps/: starts operations and faults during the phases of long operations, and counts those pairs
 // - shard-copies.ts, store-condition.ts: which nodes have an intact copy of each shard
 // - invariants/, disk-image.ts: the invariants, and the model of a disk that they use
@@ -47,6 +48,8 @@ import { Cluster } from './cluster.js';
 import { type BackupHistory, ContinuousBackupWorkload } from './continuous-backup-workload.js';
 import { CoordinationWorkload } from './coordination-workload.js';
 import { addCount, type CrossShardCounts, countCall, countLoggedCommands, spansShards } from './cross-shard-counts.js';
+import { AlteredData } from './divergence/altered-data.js';
+import { DivergenceRepairer } from './divergence/repairer.js';
 import { failedOperation, type InjectedFault } from './expected-failures.js';
 import { FaultBudget } from './fault-budget.js';
 import type { RunEvent, SimulationContext } from './faults/context.js';
@@ -160,6 +163,8 @@ export class Simulation implements SimulationContext {
   readonly #nodeReplacer: NodeReplacer;
   readonly #placementChanger: PlacementChanger;
   readonly #upgrader: RollingUpgrader;
+  readonly #repairer: DivergenceRepairer;
+  readonly #alteredData: AlteredData;
   readonly #livenessPhase: LivenessPhase;
   /** The workload of watches, locks and TTLs. */
   readonly #coordination: CoordinationWorkload;
@@ -233,6 +238,14 @@ export class Simulation implements SimulationContext {
       splitKeys: this.#workload.keys,
       trace: (text) => this.trace.recordEvent(text),
     });
+    const divergenceDeps = { ...membershipDeps, checker: () => this.checker, copies: this.#copies };
+    this.#repairer = new DivergenceRepairer({
+      ...divergenceDeps,
+      placementChanger: this.#placementChanger,
+      withdrawDamage: (node) => this.#withdrawDamage(node),
+      prng: new Prng(options.seed, 'repairs'),
+    });
+    this.#alteredData = new AlteredData(divergenceDeps);
     this.faultBudget = this.#createFaultBudget();
     installPeerNetworkHooks(this.cluster, {
       networkFaults: this.networkFaults,
@@ -283,7 +296,11 @@ export class Simulation implements SimulationContext {
       observer: {
         onActivity: (node) => this.checker.onActivity(node),
         onRecords: (records, start, end) => this.#outcomeResolver.addRecords(records, start, end),
-        onReplicaCreated: (replica, origin) => this.checker.onReplicaCreated(replica, origin),
+        onReplicaCreated: (replica, origin) => {
+          this.checker.onReplicaCreated(replica, origin);
+          this.#alteredData.onReplicaCreated(replica, origin);
+        },
+        onSnapshot: (node, event) => this.#alteredData.onSnapshot(node, event),
         onSplit: (replica, child) => this.checker.onSplit(replica, child),
         entriesUpTo: (group, index, term) => this.checker.entriesUpTo(group, index, term),
         onSubmit: (replica, submission) => this.checker.onSubmit(replica, submission),
@@ -337,6 +354,7 @@ export class Simulation implements SimulationContext {
       membershipChanger: this.#membershipChanger,
       nodeReplacer: this.#nodeReplacer,
       placementChanger: this.#placementChanger,
+      repairer: this.#repairer,
       upgrader: this.#upgrader,
       stepper: this.#stepper,
       coordination: this.#coordination,
@@ -417,6 +435,7 @@ export class Simulation implements SimulationContext {
       copies: this.#copies,
       placementChanger: this.#placementChanger,
       membershipChanger: this.#membershipChanger,
+      alteredData: this.#alteredData,
       upgrader: this.#upgrader,
       backupWorkload: this.#backupWorkload,
       splitKeys: this.#workload.keys,
@@ -528,6 +547,8 @@ export class Simulation implements SimulationContext {
     if (this.#isSharded) this.#nodeReplacer.start();
     if (options.faults.length > 0) this.#scheduleNextFault();
     this.#upgrader.start();
+    this.#alteredData.start();
+    this.#repairer.start();
     this.#overlaps.start();
     await this.#stepper.runFor(options.safetyMs);
     this.isHealed = true;
@@ -610,12 +631,14 @@ export class Simulation implements SimulationContext {
     for (const node of nodes) node.observeStore();
     // With a single shard, a wiped node keeps running for the whole run, unless a log is lost too.
     if (nodes.some(({ hasLostLog }) => hasLostLog)) this.#nodeReplacer.start();
+    this.#alteredData.observe();
     this.#copies.check();
     if (this.isHealed) return;
     const requestedCountOf = (group: number) => this.#placementChanger.requestedCountOf(group);
     const isBackupRunning = this.#backupWorkload.isDownloading;
     this.#overlaps.update([
       ...observePhases({ nodes, groups: checker.groups, copies: this.#copies, requestedCountOf, isBackupRunning }),
+      ...this.#repairer.phases,
       ...this.#upgrader.phases,
     ]);
   }

@@ -2,6 +2,13 @@ import type { StorageProgress } from '../../ts/storage/index.js';
 
 export type DiskSpace = Pick<StorageProgress, 'roomBytes' | 'isReserveLow'> & Partial<StorageProgress>;
 
+/** A step of a snapshot transfer. The sender opens the snapshot, and the other steps are the receiver's. */
+export type SnapshotEvent = { readonly group: number } & (
+  | { readonly kind: 'opened' | 'announced' | 'installing' | 'installed' }
+  /** The bytes are valid only during the call. */
+  | { readonly kind: 'chunk'; readonly bytes: Uint8Array }
+);
+
 /** Receives notifications from the wrappers around a simulated node's storage engine (observed-storage.ts). */
 export interface StorageObserver {
   /**
@@ -11,6 +18,7 @@ export interface StorageObserver {
   onRecords(records: Uint8Array, start: number, end: number): void;
   /** Called when the simulated disk has new work. */
   onWorkQueued(): void;
+  onSnapshot(event: SnapshotEvent): void;
   onDiscardStarted(): void;
   /** Called when the request to discard the store has succeeded or failed. */
   onDiscardEnded(): void;

@@ -22,6 +22,8 @@ export class TrackedReplica {
   isRemoved = false;
   /** Whether the removal is durable. The replica must never reappear from then on. */
   isRemovalDurable = false;
+  /** The keys whose value is altered in this replica. See divergence/altered-data.ts. */
+  alteredKeys = new Set<string>();
   readonly #id: ReplicaId;
   /**
    * The node's `MultiRaft` at the time when `#runningReplica` was cached. A restart creates a new `MultiRaft`, which
@@ -55,6 +57,11 @@ export class TrackedReplica {
     this.#multiRaft = multiRaft;
     this.#runningReplica ??= multiRaft.replicas.find(({ groupId }) => groupId === this.group) ?? null;
     return this.#runningReplica;
+  }
+
+  /** Whether a test or a fault explains why the replica differs from a quorum, or is marked as diverged. */
+  get mayHaveDiverged(): boolean {
+    return this.node.hasAlteredData || this.node.divergentGroups.has(this.group);
   }
 
   get hasUsableLease(): boolean {

@@ -16,8 +16,8 @@ export class AppliedStateMatches implements Invariant {
   }
 
   /** Called periodically, because the check is too expensive to run after every event. */
-  deepCheck({ id, group, node: { storage, hasAlteredData, hasDamagedStore }, raft }: TrackedReplica): void {
-    if (hasAlteredData || hasDamagedStore) return;
+  deepCheck({ id, group, node: { storage, hasDamagedStore }, raft, mayHaveDiverged }: TrackedReplica): void {
+    if (mayHaveDiverged || hasDamagedStore) return;
     if (storage === null || raft?.installing) return; // the state is incomplete while a snapshot is installed
     const state = storage.digest(group);
     if (state === null) return;

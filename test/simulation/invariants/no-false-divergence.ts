@@ -2,7 +2,7 @@ import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
 
 /**
- * No consistency check reports a mismatch, unless a test has altered the node's data. Any other report is either a
+ * No consistency check reports a mismatch, unless the replica's data was altered. Any other report is either a
  * false alarm, or a divergence that `AppliedStateMatches` has missed between its samples.
  *
  * Source: false alarms after an interrupted compaction (etcd-io/etcd#15919), after files were deleted under a snapshot
@@ -26,8 +26,8 @@ export class NoFalseDivergence implements Invariant {
     const verdict = runningReplica?.conf.verdict;
     if (verdict === undefined || (verdict.diverged.length === 0 && !verdict.isDisputed)) return;
     const { replicas } = this.#context;
-    const isFalselyMarked = replicas.some((other) => verdict.diverged.includes(other.id) && !other.node.hasAlteredData);
-    if (isFalselyMarked || (verdict.isDisputed && !replicas.some(({ node }) => node.hasAlteredData)))
+    const isFalselyMarked = replicas.some((other) => verdict.diverged.includes(other.id) && !other.mayHaveDiverged);
+    if (isFalselyMarked || (verdict.isDisputed && !this.#context.mayBeDisputed))
       this.#context.fail('NoFalseDivergence', `replica ${id} has the verdict ${JSON.stringify(verdict)}`);
   }
 }

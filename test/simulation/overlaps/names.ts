@@ -11,6 +11,7 @@ export const PHASES = {
   snapshot: ['sending', 'installing'],
   transaction: ['locked'],
   backup: ['downloading'],
+  divergence: ['undetected', 'reported', 'rebuilding'],
   upgrade: ['restarting', 'mixed-versions', 'raising-level'],
 } as const;
 
@@ -34,7 +35,7 @@ export const FAULT_KINDS = Object.keys(FAULTS_BY_KIND) as readonly FaultKind[];
 export const ACTIVITIES: readonly Activity[] = [...OPERATIONS, ...FAULT_KINDS];
 
 /** Only a share of the control-plane seeds has these operations. */
-const OPTIONAL_OPERATIONS: readonly Activity[] = ['upgrade'];
+export const OPTIONAL_OPERATIONS: readonly Activity[] = ['divergence', 'upgrade'];
 /** The activities of every run in which operations overlap. */
 export const COMMON_ACTIVITIES = ACTIVITIES.filter((activity) => !OPTIONAL_OPERATIONS.includes(activity));
 

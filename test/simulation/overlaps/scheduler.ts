@@ -26,7 +26,7 @@ const PHASE_PAUSE_MS = 4_000;
  * enough to serve its clients, or to bring an operation to its later phases. The pause after a split spreads the few
  * splits of a run over its length.
  */
-const PAUSES_MS = { fault: 1_500, rebuild: 3_500, replacement: 1_500, split: 1_500 } as const;
+const PAUSES_MS = { fault: 1_500, rebuild: 3_500, replacement: 1_500, split: 1_500, divergence: 2_500 } as const;
 /** The cluster gets this long to form and to receive some data, before the activities in `PAUSES_MS` may start. */
 const START_DELAY_MS = 1_500;
 /** The time of one early split, which is exempt from `START_DELAY_MS`. */
@@ -56,7 +56,7 @@ const keyOf = ({ phase, subject }: ActivePhase): string => `${phase} of ${subjec
 
 function pauseAfter(activity: Activity): keyof typeof PAUSES_MS | undefined {
   if (!isOperation(activity)) return 'fault';
-  return activity === 'rebuild' || activity === 'replacement' || activity === 'split' ? activity : undefined;
+  return activity in PAUSES_MS ? (activity as keyof typeof PAUSES_MS) : undefined;
 }
 
 export class OverlapScheduler {

@@ -2,6 +2,7 @@
 import { META_GROUP } from '../../../ts/proto/frame.js';
 import type { Prng } from '../../../ts/simulation/prng.js';
 import type { BackupWorkload } from '../backup-workload.js';
+import type { AlteredData } from '../divergence/altered-data.js';
 import type { SimulationContext } from '../faults/context.js';
 import { corruptLog } from '../faults/disk.js';
 import type { FaultName } from '../faults/names.js';
@@ -36,6 +37,7 @@ export interface StartersDeps {
   readonly copies: ShardCopies;
   readonly placementChanger: PlacementChanger;
   readonly membershipChanger: MembershipChanger;
+  readonly alteredData: AlteredData;
   readonly upgrader: RollingUpgrader;
   readonly backupWorkload: BackupWorkload;
   readonly splitKeys: readonly string[];
@@ -77,6 +79,8 @@ export class Starters {
         return false; // the clients start them all the time
       case 'backup':
         return backupWorkload.startNow();
+      case 'divergence':
+        return this.#deps.alteredData.alter(this.#ranked(this.#members, focus), focus.group);
       case 'upgrade':
         return this.#deps.upgrader.step(focus.nodes);
       default:
