@@ -56,7 +56,7 @@ export interface ReplicaView {
   /** True if the replica serves nothing and hands over its leadership, because it has diverged or is damaged. */
   readonly isQuarantined: boolean;
   readonly damage: Readonly<
-    Pick<ReplicaDamage, 'state' | 'isIntact' | 'canApply' | 'readError' | 'writeError' | 'quarantineError'>
+    Pick<ReplicaDamage, 'state' | 'isIntact' | 'affects' | 'canApply' | 'readError' | 'writeError' | 'quarantineError'>
   >;
   /** True if the replica is behind, and its disk cannot hold the entries or the snapshot that it needs. */
   readonly lacksSpaceToCatchUp: boolean;

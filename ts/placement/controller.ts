@@ -18,6 +18,8 @@ export interface PlacementControllerDeps extends ClusterFacts {
   readonly isLeader: () => boolean;
   /** Returns whether the node is a member whose removal is not in the meta group's log, committed or not. */
   readonly isStaying: (node: number) => boolean;
+  /** Returns whether the node is known to have a damaged store. */
+  readonly isDamaged: (node: number) => boolean;
   /** Sends a command, such as a split, a move or a leader change, to the leader of the group that it names. */
   readonly sendCommand: (command: ControlMessage) => void;
   /** Returns `GroupConf.firstSplitKey` of the first shard, which starts with a replica on every node. */
@@ -70,7 +72,7 @@ export class PlacementController {
     const overrides = new PlacementOverrides(deps.systemKeys);
     this.#history = history;
     this.#overrides = overrides;
-    this.#moves = new MoveScheduler(overrides);
+    this.#moves = new MoveScheduler(overrides, deps.isDamaged);
     this.#leaderLoad = new LeaderLoadBalancer(overrides, deps.loadReportIntervalMs);
     this.#view = new PlacementView({ ...deps, overrides, history });
     this.#requests = new PlacementRequests({ ...deps, overrides, history, moves: this.#moves }, this.#view);

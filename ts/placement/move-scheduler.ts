@@ -21,10 +21,13 @@ interface Move {
 
 export class MoveScheduler {
   readonly #overrides: PlacementOverrides;
+  readonly #isDamaged: (node: number) => boolean;
   /** The moves in progress, by group. They continue even if a later plan would prefer other nodes. */
   readonly #activeMoves = new Map<number, Move>();
 
-  constructor(overrides: PlacementOverrides) {
+  /** @param isDamaged - Returns whether a node is known to have a damaged store. */
+  constructor(overrides: PlacementOverrides, isDamaged: (node: number) => boolean) {
+    this.#isDamaged = isDamaged;
     this.#overrides = overrides;
   }
 
@@ -121,7 +124,12 @@ export class MoveScheduler {
       groupsWithLeader.has(group) && nowMs - move.startedAt < STALLED_MOVE_MS && allHealthy(move.to);
     const initialRoom = new Map(nodes.map(({ id, roomBytes }) => [id, roomBytes]));
     for (const [group, to] of placements) {
-      const progressing = [...this.#activeMoves].filter(([otherGroup, move]) => isProgressing(otherGroup, move));
+      // Moves that wait for a damaged node limit each other, but hold up no other move.
+      const isWaiting = this.#waitsForDamagedNode(group, to, shards);
+      const progressing = [...this.#activeMoves].filter(
+        ([other, move]) =>
+          isProgressing(other, move) && (isWaiting || !this.#waitsForDamagedNode(other, move.to, shards)),
+      );
       // An active move keeps its start time.
       const isAlreadyActive = areSameNodes(to, this.#activeMoves.get(group)?.to ?? []);
       const mayStart =
@@ -130,6 +138,11 @@ export class MoveScheduler {
       if (!isAlreadyActive && (mayStart || groupsWithLearners.has(group)))
         this.#activeMoves.set(group, { to, startedAt: nowMs, initialRoom });
     }
+  }
+
+  /** A damaged store takes no snapshot until it is discarded, which may in turn wait for another shard to move. */
+  #waitsForDamagedNode(group: number, to: readonly number[], shards: readonly ShardDescriptor[]): boolean {
+    return to.some((id) => this.#isDamaged(id) && !shards.find((each) => each.group === group)?.nodes.includes(id));
   }
 
   /**

@@ -93,7 +93,7 @@ test('two moves to one node start together only if it has room for both', () => 
       isHealthy: true,
       roomBytes,
     }));
-    const scheduler = new MoveScheduler(overrides as unknown as PlacementOverrides);
+    const scheduler = new MoveScheduler(overrides as unknown as PlacementOverrides, /* isDamaged */ () => false);
     const descriptors = shards as unknown as ShardDescriptor[];
     const commands = scheduler.nextCommands(nodes, descriptors, REPLICATION_FACTOR, /* nowMs */ 0, SMALL_SHARD_BYTES);
     return commands.filter(({ type }) => type === 'place').length;
@@ -103,7 +103,7 @@ test('two moves to one node start together only if it has room for both', () => 
 
 test('a partly copied shard reserves the room for its remainder, and does not block the repair of a small shard', () => {
   const overrides = { pinnedNodes: new Map(), preferredLeaders: new Map(), leadersByLoad: new Map() };
-  const scheduler = new MoveScheduler(overrides as unknown as PlacementOverrides);
+  const scheduler = new MoveScheduler(overrides as unknown as PlacementOverrides, /* isDamaged */ () => false);
   const movedGroups = (roomBytes: number, shards: readonly object[]): number[] => {
     const nodes = idsUpTo(4).map((id) => ({
       ...{ id, machine: '', zone: '', remainsInCluster: id !== 3, isHealthy: id !== 3 },

@@ -64,6 +64,7 @@ export class PlacementHandler {
         const { voters, learners } = cluster.metaReplica.latestConf;
         return voters.includes(node) || learners.includes(node);
       },
+      isDamaged: (node) => cluster.metaReplica.damage.affects(node),
       nodes: () => describeNodes(deps, this.#controller.replicationFactor),
       sendCommand,
       loadReportIntervalMs: deps.loadReportIntervalMs,
