@@ -107,7 +107,7 @@ export class FaultBudget {
     return node.running && survivesInMetaGroup && this.#groupsOn(node).every(survives);
   }
 
-  /** Returns whether the group would keep an intact copy, and has no lost disk. Its shard may be moving or splitting. */
+  /** Returns whether the group would keep an intact copy, and has no lost disk. It may be moving or splitting. */
   canAlterData(group: GroupChecker, { node, raft }: TrackedReplica): boolean {
     if (!node.running || node.storeCondition.phase !== 'intact' || raft === null || raft.installing) return false;
     const { allVoters } = raft.conf;

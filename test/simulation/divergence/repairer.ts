@@ -92,6 +92,7 @@ export class DivergenceRepairer {
     // The lost replica of a disputed shard is replaced only once the administrator has chosen its leader.
     const hasLostMember = this.#membersOf(group).length < (this.#deps.copies.confOf(group)?.members.size ?? 0);
     if (hasLostMember && this.#verdictOf(group).isDisputed) this.#makeLeader(trusted);
+    if (this.#verdictOf(group).isDisputed) this.#leaveDamagedNodesWithoutReplica(group);
     if (target === undefined) return;
     if (group.group !== META_GROUP && this.#isNeeded(group, target)) this.#moveShard(group, trusted);
     else if (mustNameSource && group.leader !== trusted) this.#makeLeader(trusted);
@@ -124,6 +125,17 @@ export class DivergenceRepairer {
       ? [trusted.node.id]
       : [...new Set([...current, ...others])].slice(0, REPLICAS_FOR_REBUILD);
     placementChanger.request({ type: 'move', shard: group.group, nodes, force: true });
+  }
+
+  /** A damaged node that has missed the split cannot be rebuilt in this shard, and cannot end its dispute. */
+  #leaveDamagedNodesWithoutReplica(group: GroupChecker): void {
+    const { copies, placementChanger } = this.#deps;
+    const nodes = this.#membersOf(group).map(({ node }) => node.id);
+    if (
+      copies.membersOf(group).some(({ id, storeCondition }) => storeCondition.isDamageKnown && !nodes.includes(id)) &&
+      group.group !== META_GROUP
+    )
+      placementChanger.request({ type: 'move', shard: group.group, nodes, force: true });
   }
 
   #makeLeader({ group, node }: TrackedReplica): void {
