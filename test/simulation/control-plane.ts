@@ -2,11 +2,29 @@
 // goes to its clients' calls and to its final checks. This profile keeps the operations, and little of the rest.
 import { KiB, LIMITS } from '../../ts/base/limits.js';
 import { Prng } from '../../ts/simulation/prng.js';
-import { OPTIONAL_OPERATIONS } from './overlaps/names.js';
+import type { Activity } from './overlaps/names.js';
 import type { RunOptions } from './run-options.js';
 
 /** @param options - The options of a run in which long operations overlap. */
 export function withControlPlaneProfile(options: RunOptions): RunOptions {
+  return withDeadNodes(withLittleLoad(options), new Prng(options.seed, 'dead nodes'));
+}
+
+/** In some runs, the cluster soon replaces the replicas of a node that is down. That needs a spare node. */
+function withDeadNodes(options: RunOptions, prng: Prng): RunOptions {
+  if (!prng.chance(0.2)) return options;
+  return {
+    ...options,
+    overlaps: [...options.overlaps, 'dead-node'],
+    replaceAfterMs: prng.pick([300, 1_000, 2_000]),
+    nodes: Math.max(options.nodes, prng.pick([4, 4, 5])),
+    // With fewer replicas, most shards of the node would have no quorum without it.
+    replicasMin: Math.max(options.replicasMin, prng.pick([1, 3])),
+    serialOutages: false,
+  };
+}
+
+function withLittleLoad(options: RunOptions): RunOptions {
   const prng = new Prng(options.seed, 'control plane');
   return {
     ...options,
@@ -34,7 +52,7 @@ function drawSplitLoad({ seed, nodes }: RunOptions) {
 }
 
 function drawOptionalOperations({ seed, overlaps }: RunOptions) {
-  const operations = new Prng(seed, 'optional operations').subset(OPTIONAL_OPERATIONS, 0.2);
+  const operations = new Prng(seed, 'optional operations').subset<Activity>(['divergence', 'upgrade'], 0.2);
   // Only the background checks find a diverged replica.
   const checkIntervalMs = operations.includes('divergence') ? 4_000 : 0;
   return { overlaps: [...overlaps, ...operations], checkIntervalMs } satisfies Partial<RunOptions>;

@@ -14,7 +14,7 @@ import type { NetworkFaults } from '../../ts/simulation/network-faults.js';
 import type { Prng } from '../../ts/simulation/prng.js';
 import type { Trace } from '../../ts/simulation/trace.js';
 import type { TransactionLockInfo } from '../../ts/storage/index.js';
-import { Availability, type UnavailabilityCause } from './availability.js';
+import { Availability, type AvailabilityDeps, type UnavailabilityCause } from './availability.js';
 import type { ClientLoops } from './client-loops.js';
 import type { ClientNetwork } from './client-network.js';
 import type { Cluster } from './cluster.js';
@@ -24,6 +24,7 @@ import type { FaultBudget } from './fault-budget.js';
 import type { RunEvent } from './faults/context.js';
 import type { GroupChecker } from './group-checker.js';
 import type { InvariantChecker } from './invariant-checker.js';
+import { groupsAwaitingReplacement } from './members/dead-node-replacement.js';
 import type { MembershipChanger } from './members/membership-changer.js';
 import type { NodeReplacer } from './members/node-replacer.js';
 import { hasPendingVoteMove } from './members/pending-vote-moves.js';
@@ -103,7 +104,8 @@ export class LivenessPhase {
 
   /** In a run with shards, any node may be needed for some quorum, so these nodes return after `#awaitAvailability`. */
   #drawMinority(): readonly SimulatedNode[] {
-    const { options, prng, checker, copies } = this.#deps;
+    const { options, prng, checker, copies, supervisor } = this.#deps;
+    if (supervisor.keptDown.length > 0) return supervisor.keptDown; // a long outage continues
     if (options.healAll) return [];
     const [metaGroup] = checker().groups;
     const members =
@@ -146,10 +148,8 @@ export class LivenessPhase {
 
   /** Waits until each group is available, or has an accepted cause not to be. Returns those causes. */
   async #awaitAvailability(): Promise<ReadonlySet<UnavailabilityCause | undefined>> {
-    const { cluster, checker, faultBudget, copies, stepper, supervisor, trace, report } = this.#deps;
-    const unavailable = () =>
-      new Availability({ nodes: cluster.nodes, groups: checker().groups, faultBudget: faultBudget(), copies })
-        .unavailable;
+    const { cluster, faultBudget, stepper, supervisor, trace, report } = this.#deps;
+    const unavailable = () => new Availability(this.#availabilityDeps).unavailable;
     const unexplained = () => unavailable().flatMap(({ group, cause }) => (cause === undefined ? group : []));
     // Wait for the nodes that are restarting, so that their absence is not accepted as a cause of unavailability.
     const isSettled = (node: SimulatedNode): boolean =>
@@ -167,11 +167,28 @@ export class LivenessPhase {
     return new Set(unavailable().map(({ cause }) => cause));
   }
 
+  get #availabilityDeps(): AvailabilityDeps {
+    const { cluster, checker, faultBudget, copies } = this.#deps;
+    return { nodes: cluster.nodes, groups: checker().groups, faultBudget: faultBudget(), copies };
+  }
+
+  /** Waits until the shards have left the nodes that stay down, unless `replaceAfterMs` is longer than a run. */
+  async #awaitReplacementOfDeadNodes(): Promise<void> {
+    const { options, supervisor, placementChanger, stepper, trace } = this.#deps;
+    if (options.replaceAfterMs >= options.safetyMs) return;
+    const dead = supervisor.keptDown;
+    const awaiting = () => groupsAwaitingReplacement(this.#availabilityDeps, dead, placementChanger.replicaCountMax);
+    const describe = () => `groups [${awaiting()}] to replace their replicas on nodes ${dead.map(({ id }) => id)}`;
+    trace.log(`waiting for ${describe()}`);
+    await stepper.runUntil(describe, () => awaiting().length === 0);
+  }
+
   /** Checks availability, and then removes each cause of unavailability that is not permanent. */
   async #restoreAvailability(): Promise<void> {
     const { cluster, supervisor, trace, withdrawDamage } = this.#deps;
     let causes = await this.#awaitAvailability();
     if (this.#hasShards && supervisor.keptDown.length > 0) {
+      await this.#awaitReplacementOfDeadNodes();
       const returning = supervisor.keptDown;
       trace.recordEvent(`nodes ${returning.map(({ id }) => id)} return`);
       supervisor.keptDown = [];

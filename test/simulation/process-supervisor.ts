@@ -34,7 +34,7 @@ export interface ProcessSupervisorDeps {
 
 export class ProcessSupervisor {
   readonly expectedFailures = new ExpectedFailures();
-  /** The nodes that stay down after the faults are healed. */
+  /** The nodes that must not start: one in a long outage, or those that stay down after the faults are healed. */
   keptDown: readonly SimulatedNode[] = [];
   readonly #deps: ProcessSupervisorDeps;
 

@@ -433,6 +433,7 @@ export class Simulation implements SimulationContext {
       prng,
       checker: () => this.checker,
       copies: this.#copies,
+      supervisor: this.#supervisor,
       placementChanger: this.#placementChanger,
       membershipChanger: this.#membershipChanger,
       alteredData: this.#alteredData,

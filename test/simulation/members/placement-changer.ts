@@ -5,6 +5,7 @@ import { decodeError } from '../../../ts/proto/connection-frames.js';
 import { FRAME, frameBody } from '../../../ts/proto/frame.js';
 import { encodeMembersRequest } from '../../../ts/proto/members.js';
 import {
+  DEFAULT_REPLICATION_FACTOR,
   decodeShardLayout,
   encodePlacementRequest,
   type PlacementRequest,
@@ -45,6 +46,8 @@ export class PlacementChanger {
   #layout: WireShardLayout = { number: 0, shards: [] };
   /** The replica count that the cluster has last accepted. */
   #replicaCount: number | undefined;
+  /** The requests for a replica count that no later one is known to have superseded, and when each has ended. */
+  #countRequests: { readonly count: number | undefined; endedAt: number }[] = [];
   #inFlight = 0;
   #isStopped = false;
 
@@ -57,6 +60,7 @@ export class PlacementChanger {
     this.#isStopped = false;
     this.#layout = { number: 0, shards: [] };
     this.#replicaCount = undefined;
+    this.#countRequests = [{ count: undefined, endedAt: Number.NEGATIVE_INFINITY }];
     const { meanIntervalMs, splitLimits } = this.#deps;
     if (meanIntervalMs === 0) return;
     this.#scheduleNext();
@@ -119,6 +123,28 @@ export class PlacementChanger {
     return this.#layout.shards.some(({ shard, pinned }) => shard === group && !pinned) ? this.#replicaCount : undefined;
   }
 
+  /** The highest replica count that may be in effect. A request can take effect although it has timed out. */
+  get replicaCountMax(): number {
+    const { sim, splitLimits } = this.#deps;
+    // After an automatic first split, the default is the number of voters, if that is higher.
+    const voters = (splitLimits.size ?? splitLimits.load) === null ? 0 : sim.nodes.length;
+    return Math.max(...this.#countRequests.map(({ count }) => count ?? Math.max(DEFAULT_REPLICATION_FACTOR, voters)));
+  }
+
+  /** Returns the function to call when the request has ended. */
+  #trackCountRequest(count: number): (isAccepted: boolean) => void {
+    const { sim } = this.#deps;
+    const sentAt = sim.now();
+    const request = { count, endedAt: Number.POSITIVE_INFINITY };
+    this.#countRequests.push(request);
+    return (isAccepted) => {
+      request.endedAt = sim.now();
+      if (!isAccepted) return;
+      this.#replicaCount = count;
+      this.#countRequests = this.#countRequests.filter(({ endedAt }) => endedAt >= sentAt);
+    };
+  }
+
   #scheduleNext(): void {
     const { sim, prng, meanIntervalMs } = this.#deps;
     sim.schedule(prng.exponential(meanIntervalMs), () => {
@@ -165,16 +191,16 @@ export class PlacementChanger {
     const { sim, prng, trace } = this.#deps;
     const description = JSON.stringify(request);
     const target = prng.pick(sim.nodes);
+    const onEnded = request.type === 'replicas' ? this.#trackCountRequest(request.count) : undefined;
     this.#inFlight++;
     trace(`placement request to node ${target.id}: ${description}`);
     sendFrame(sim, target, encodePlacementRequest(request), (response) => {
       this.#inFlight--;
       // The first byte of a frame is its kind. The response is null after a timeout.
       const kind = response?.[0] ?? 0;
-      if (response !== null && kind === FRAME.shardLayout) {
+      if (response !== null && kind === FRAME.shardLayout)
         this.#layout = decodeShardLayout(frameBody(response.slice()));
-        if (request.type === 'replicas') this.#replicaCount = request.count;
-      }
+      onEnded?.(kind === FRAME.shardLayout);
       const result = response !== null && kind === FRAME.error ? decodeError(frameBody(response)).code : `${kind}`;
       trace(`${description}: ${result}`);
     });

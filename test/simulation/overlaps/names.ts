@@ -13,6 +13,7 @@ export const PHASES = {
   backup: ['downloading'],
   divergence: ['undetected', 'reported', 'rebuilding'],
   upgrade: ['restarting', 'mixed-versions', 'raising-level'],
+  'dead-node': ['waiting', 'moving'],
 } as const;
 
 export type Operation = keyof typeof PHASES;
@@ -33,11 +34,10 @@ export type Activity = Operation | FaultKind;
 export const OPERATIONS = Object.keys(PHASES) as readonly Operation[];
 export const FAULT_KINDS = Object.keys(FAULTS_BY_KIND) as readonly FaultKind[];
 export const ACTIVITIES: readonly Activity[] = [...OPERATIONS, ...FAULT_KINDS];
-
-/** Only a share of the control-plane seeds has these operations. */
-export const OPTIONAL_OPERATIONS: readonly Activity[] = ['divergence', 'upgrade'];
+/** The activities that only some control-plane runs have. */
+const OPTIONAL_ACTIVITIES: readonly Activity[] = ['divergence', 'upgrade', 'dead-node'];
 /** The activities of every run in which operations overlap. */
-export const COMMON_ACTIVITIES = ACTIVITIES.filter((activity) => !OPTIONAL_OPERATIONS.includes(activity));
+export const COMMON_ACTIVITIES = ACTIVITIES.filter((activity) => !OPTIONAL_ACTIVITIES.includes(activity));
 
 export function isOperation(activity: Activity): activity is Operation {
   return activity in PHASES;

@@ -58,6 +58,7 @@ function* phasesOfGroup(checker: GroupChecker, sources: PhaseSources): Iterable<
   if (leader !== undefined && holdsLocks(leader)) yield active('transaction/locked', [leader.node]);
   if (group === META_GROUP) {
     yield* removalPhases(checker, conf, members);
+    if (leader !== undefined) yield* deadNodePhases(leader.node, members, sources);
     return;
   }
   const lacking = members.filter(({ tracker }) => tracker.find(group) === undefined);
@@ -79,6 +80,27 @@ function* removalPhases(metaGroup: GroupChecker, conf: GroupConf, members: Simul
     const phase = isDecommissioning(conf, id) ? 'replacement/draining' : 'replacement/stopped';
     yield { phase, subject: `node ${id}`, nodes: others };
   }
+}
+
+/** A node is dead once the meta group's leader has not reached it for `replaceAfterMs`. Its shards then wait to move. */
+function* deadNodePhases(
+  { multiRaft, endpoint, limits, id: leader }: SimulatedNode,
+  members: readonly SimulatedNode[],
+  { groups, copies }: PhaseSources,
+): Iterable<ActivePhase> {
+  const isDead = ({ id }: SimulatedNode): boolean =>
+    id !== leader &&
+    endpoint?.connected(id) === false &&
+    (multiRaft?.cluster.disconnectedFor(id).ms ?? 0) >= limits.replaceAfterMs;
+  for (const dead of members.filter(isDead))
+    for (const shard of groups) {
+      const { group } = shard;
+      const [conf, nodes] = [copies.confOf(shard), copies.membersOf(shard)];
+      if (group === META_GROUP || conf === undefined || !nodes.includes(dead)) continue;
+      const isMoving = movePhase(conf, shard.leader?.runningReplica ?? undefined) !== undefined;
+      const phase = isMoving ? 'dead-node/moving' : 'dead-node/waiting';
+      yield { phase, subject: `group ${group} on node ${dead.id}`, nodes, group };
+    }
 }
 
 function movePhase(conf: GroupConf, leader: Replica | undefined): Phase | undefined {

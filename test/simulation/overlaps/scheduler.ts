@@ -26,7 +26,14 @@ const PHASE_PAUSE_MS = 4_000;
  * enough to serve its clients, or to bring an operation to its later phases. The pause after a split spreads the few
  * splits of a run over its length.
  */
-const PAUSES_MS = { fault: 1_500, rebuild: 3_500, replacement: 1_500, split: 1_500, divergence: 2_500 } as const;
+const PAUSES_MS = {
+  fault: 1_500,
+  rebuild: 3_500,
+  replacement: 1_500,
+  split: 1_500,
+  divergence: 2_500,
+  'dead-node': 4_000,
+} as const;
 /** The cluster gets this long to form and to receive some data, before the activities in `PAUSES_MS` may start. */
 const START_DELAY_MS = 1_500;
 /** The time of one early split, which is exempt from `START_DELAY_MS`. */
@@ -34,7 +41,14 @@ const FIRST_SPLIT_MS = 1_000;
 /** A decommissioning often rules out damage to a log, so the first one waits up to this long for a replacement. */
 const DECOMMISSION_DELAY_MAX_MS = 5_000;
 /** How often each operation is chosen, both to start and to be disturbed. Those that delete data weigh most. */
-const WEIGHTS: Partial<Record<Activity, number>> = { rebuild: 4, move: 3, replacement: 3, split: 2, decommission: 2 };
+const WEIGHTS: Partial<Record<Activity, number>> = {
+  rebuild: 4,
+  move: 3,
+  replacement: 3,
+  'dead-node': 3,
+  split: 2,
+  decommission: 2,
+};
 /** The phases whose beginnings measure how much of the control plane a run exercises. */
 const COUNTED_PHASES: readonly Phase[] = [
   'snapshot/sending',

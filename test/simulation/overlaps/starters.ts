@@ -13,7 +13,9 @@ import type { MembershipChanger } from '../members/membership-changer.js';
 import { type PlacementChanger, toBase64 } from '../members/placement-changer.js';
 import type { RollingUpgrader } from '../members/rolling-upgrader.js';
 import type { SimulatedNode } from '../node.js';
+import type { ProcessSupervisor } from '../process-supervisor.js';
 import type { ShardCopies } from '../shard-copies.js';
+import { startLongOutage } from './long-outage.js';
 import { type Activity, FAULTS_BY_KIND, type FaultKind } from './names.js';
 import type { ActivePhase } from './phases.js';
 
@@ -35,6 +37,7 @@ export interface StartersDeps {
   readonly prng: Prng;
   readonly checker: () => InvariantChecker;
   readonly copies: ShardCopies;
+  readonly supervisor: ProcessSupervisor;
   readonly placementChanger: PlacementChanger;
   readonly membershipChanger: MembershipChanger;
   readonly alteredData: AlteredData;
@@ -83,6 +86,8 @@ export class Starters {
         return this.#deps.alteredData.alter(this.#ranked(this.#members, focus), focus.group);
       case 'upgrade':
         return this.#deps.upgrader.step(focus.nodes);
+      case 'dead-node':
+        return this.#keepNodeDown(focus);
       default:
         return this.#injectFault(activity, focus);
     }
@@ -141,6 +146,16 @@ export class Starters {
       sim.faultBudget.canDamageLog(node, sim.options.replicasMin),
     );
     if (victim !== undefined) trace(corruptLog(sim, victim, prng.exponential(LOG_DAMAGE_DOWN_MS)));
+    return victim !== undefined;
+  }
+
+  /** One node at a time stays down. It has a replica of a shard, so that there is something to replace. */
+  #keepNodeDown(focus: Focus): boolean {
+    const { sim, prng, supervisor, copies, trace } = this.#deps;
+    if (supervisor.keptDown.some((node) => sim.nodes.includes(node))) return false;
+    const hosts = this.#shards.flatMap((shard) => copies.membersOf(shard));
+    const victim = this.#ranked(this.#members, focus).find((node) => node.running && hosts.includes(node));
+    if (victim !== undefined) trace(startLongOutage(sim, supervisor, prng, victim));
     return victim !== undefined;
   }
 
