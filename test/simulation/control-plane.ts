@@ -7,19 +7,34 @@ import type { RunOptions } from './run-options.js';
 
 /** @param options - The options of a run in which long operations overlap. */
 export function withControlPlaneProfile(options: RunOptions): RunOptions {
-  return withDeadNodes(withLittleLoad(options), new Prng(options.seed, 'dead nodes'));
+  const { seed } = options;
+  return withRollbacks(
+    withDeadNodes(withLittleLoad(options), new Prng(seed, 'dead nodes')),
+    new Prng(seed, 'aimed rollbacks'),
+  );
+}
+
+/** In some runs, rollbacks are aimed at operations. The fault budget rarely allows them with fewer than three replicas. */
+function withRollbacks(options: RunOptions, prng: Prng): RunOptions {
+  if (!prng.chance(0.2)) return options;
+  // Damage to logs and stores would usually exhaust the budget first.
+  const omitted = [...prng.subset<Activity>(['replacement'], 0.7), ...prng.subset<Activity>(['rebuild'], 0.4)];
+  const others = options.overlaps.filter((activity) => !omitted.includes(activity));
+  return { ...options, overlaps: [...others, 'rollback'], replicasMin: prng.chance(0.8) ? 3 : options.replicasMin };
 }
 
 /** In some runs, the cluster soon replaces the replicas of a node that is down. That needs a spare node. */
 function withDeadNodes(options: RunOptions, prng: Prng): RunOptions {
   if (!prng.chance(0.2)) return options;
+  // With a corrupt log besides the dead node, few groups have a quorum.
+  const others = prng.chance(0.4) ? options.overlaps : options.overlaps.filter((each) => each !== 'replacement');
   return {
     ...options,
-    overlaps: [...options.overlaps, 'dead-node'],
+    overlaps: [...others, 'dead-node'],
     replaceAfterMs: prng.pick([300, 1_000, 2_000]),
     nodes: Math.max(options.nodes, prng.pick([4, 4, 5])),
     // With fewer replicas, most shards of the node would have no quorum without it.
-    replicasMin: Math.max(options.replicasMin, prng.pick([1, 3])),
+    replicasMin: Math.max(options.replicasMin, prng.pick([1, 3, 3])),
     serialOutages: false,
   };
 }

@@ -2,10 +2,12 @@
 //
 // - Bit rot flips bits in the log. The node must detect that, and refuse to start.
 // - A rollback replaces the data directory with an older copy. The node can notice that, because its peers remember an
-//   incarnation that the copy lacks. It must then stop, and refuse all later starts.
+//   incarnation or an entry that the copy lacks. It must then stop, and refuse all later starts.
 // - A wipe replaces the disk with an empty one.
 
+import assert from 'node:assert/strict';
 import { Incarnations } from '../../ts/multiraft/membership/incarnations.js';
+import type { DurablePosition } from '../../ts/proto/peer-hello.js';
 import { deleteMemoryDisk, type Storage } from '../../ts/storage/index.js';
 import {
   copyMemoryDisk,
@@ -26,6 +28,8 @@ interface DirectoryCopy {
   /** How many incarnations the node had when the copy was made. */
   readonly incarnationCount: number;
   readonly bitRot: string;
+  /** The last entry of each replica that runs in the copy. Empty unless the copy is one of a running node. */
+  readonly logEnds: readonly DurablePosition[];
 }
 
 export abstract class SimulatedDisk {
@@ -44,6 +48,8 @@ export abstract class SimulatedDisk {
   wasRolledBack = false;
   /** Whether that copy lacks an incarnation of the node, by which its peers can tell. */
   hasLostIncarnation = false;
+  /** Whether that copy lacks an entry of which all peers remember that the node had it. */
+  hasLostDurablePosition = false;
   readonly #name: string;
   /** The number of the in-memory disk in use. A wipe or a rollback switches to another one. */
   #currentDisk = 0;
@@ -114,15 +120,50 @@ export abstract class SimulatedDisk {
     const disk = this.#diskCount++;
     copyMemoryDisk(this.memoryName, this.#memoryNameOf(disk));
     const { tracker, bitRot } = this;
-    this.#savedCopy = { disk, replicas: tracker.copy(), incarnationCount: this.#incarnations.length, bitRot };
+    this.#savedCopy = {
+      disk,
+      replicas: tracker.copy(),
+      incarnationCount: this.#incarnations.length,
+      bitRot,
+      logEnds: [],
+    };
+  }
+
+  /**
+   * Repeats the node's latest start on the saved copy, which then knows the current incarnation.
+   *
+   * @param open - Opens the named disk with the random ids of that start.
+   */
+  protected async repeatStartOnCopy(open: (memoryName: string) => Promise<Storage>): Promise<void> {
+    const copy = this.#savedCopy;
+    if (copy === null) return;
+    const memoryName = this.#memoryNameOf(copy.disk);
+    setMemoryDiskCapacity(memoryName, undefined);
+    const storage = await open(memoryName);
+    assert.equal(storage.incarnations.current, this.#incarnations.at(-1));
+    await storage.close();
+    this.#savedCopy = { ...copy, incarnationCount: this.#incarnations.length };
+  }
+
+  protected setLogEndsOfCopy(logEnds: readonly DurablePosition[]): void {
+    this.#savedCopy &&= { ...this.#savedCopy, logEnds };
+  }
+
+  /** Returns a test of whether a peer's disk, or the position that it remembers, reveals the saved copy of node `id`. */
+  protected evidenceTest(id: number): (peer: SimulatedDisk, position: DurablePosition | undefined) => boolean {
+    const sinceCopy = this.#incarnations.slice(this.#savedCopy?.incarnationCount);
+    const logEnds = this.#savedCopy?.logEnds ?? [];
+    const isLost = ({ group, replica, index }: DurablePosition): boolean =>
+      logEnds.some((end) => end.group === group && end.replica === replica && end.index < index);
+    return (peer, position) =>
+      sinceCopy.includes(peer.#lastKnownIncarnation(id, this.#directoryId)) ||
+      (position !== undefined && isLost(position));
   }
 
   /** Returns whether each of `peers` has durably recorded an incarnation of node `id` that the saved copy lacks. */
   protected wouldPeersDetectRollback(id: number, peers: readonly SimulatedDisk[]): boolean {
-    const sinceCopy = this.#incarnations.slice(this.#savedCopy?.incarnationCount);
-    return (
-      this.hasCopy && peers.every((other) => sinceCopy.includes(other.#lastKnownIncarnation(id, this.#directoryId)))
-    );
+    const reveals = this.evidenceTest(id);
+    return this.hasCopy && peers.every((peer) => reveals(peer, /* position */ undefined));
   }
 
   /** Returns the latest incarnation of node `id` that this disk has recorded, or '' if there is none. */

@@ -11,6 +11,8 @@ import { KvNode, type KvNodeOptions } from '../../ts/kv/kv-node.js';
 import type { MultiRaft } from '../../ts/multiraft/multi-raft.js';
 import { type NodeLimits, resolveNodeLimits } from '../../ts/multiraft/options.js';
 import type { PeerEvents } from '../../ts/multiraft/peers/events.js';
+import type { Replica } from '../../ts/multiraft/replica.js';
+import type { DurablePosition } from '../../ts/proto/peer-hello.js';
 import type { RaftConfiguration, RaftNode } from '../../ts/raft/index.js';
 import { StorageDriver } from '../../ts/simulation/storage-driver.js';
 import type { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
@@ -138,6 +140,7 @@ export class SimulatedNode extends SimulatedDisk {
   #clockRate = 1;
   #isDiskStalled = false;
   #storageDriver: StorageDriver | null = null;
+  #repeatsNextStartOnCopy = false;
 
   /**
    * @param serial - The number of nodes that the cluster has created, including this one. It makes the disk's name
@@ -232,8 +235,10 @@ export class SimulatedNode extends SimulatedDisk {
     this.failure = null;
     this.hasDetectedRollback = false;
     const changedFiles = this.hasLostLog ? this.watchFiles() : () => [];
+    const repeatsOnCopy = this.#repeatsNextStartOnCopy;
+    this.#repeatsNextStartOnCopy = false;
     try {
-      this.kvNode = await this.#openNode(clock);
+      this.kvNode = await this.#openNode(clock, repeatsOnCopy);
     } catch (error) {
       clock.end();
       this.storage = null;
@@ -243,6 +248,7 @@ export class SimulatedNode extends SimulatedDisk {
       }
       throw error;
     }
+    if (repeatsOnCopy) this.setLogEndsOfCopy(this.multiRaft?.replicas.map(logEndOf) ?? []);
     observer.onStarted?.(this);
     this.kvNode.events.on('failed', (failure) => {
       this.failure = failure;
@@ -250,7 +256,7 @@ export class SimulatedNode extends SimulatedDisk {
     });
   }
 
-  #openNode(clock: ProcessClock): Promise<KvNode> {
+  #openNode(clock: ProcessClock, repeatsOnCopy: boolean): Promise<KvNode> {
     const { hub, random, ids, options } = this.#environment;
     const peers = Object.fromEntries(ids.map((peer) => [peer, `replica-${peer}:2470`]));
     const identity =
@@ -276,19 +282,21 @@ export class SimulatedNode extends SimulatedDisk {
           this.endpoint = hub.endpoint(id, clock);
           return this.endpoint;
         },
-        openStorage: (options) => this.#openStorage(options),
+        openStorage: (options) => this.#openStorage(options, repeatsOnCopy),
       },
     });
   }
 
-  async #openStorage(options: StorageOptions): Promise<Storage> {
+  async #openStorage(options: StorageOptions, repeatsOnCopy: boolean): Promise<Storage> {
     const { time, random, observer, sessionsMax, bulkDelayMs } = this.#environment;
     if (sessionsMax !== undefined) setMemoryDiskSessionLimit(this.memoryName, sessionsMax);
     const entropy = Array.from({ length: 64 }, () => Math.floor(random() * 16).toString(16)).join('');
     // In stepped mode the engine has no threads: the StorageDriver runs its work step by step. The engine derives its
     // random ids from `entropy`.
-    const inner = await openStorage({ ...options, mode: 'stepped', memoryDisk: this.memoryName, entropy });
+    const open = (memoryDisk: string) => openStorage({ ...options, mode: 'stepped', memoryDisk, entropy });
+    const inner = await open(this.memoryName);
     this.onOpened(inner);
+    if (repeatsOnCopy) await this.repeatStartOnCopy(open);
     this.storeCondition.onOpened(inner.damage.record());
     let wasNearlyFull = false;
     const storage: ObservedStorage = new ObservedStorage(inner, this.tracker, {
@@ -388,6 +396,22 @@ export class SimulatedNode extends SimulatedDisk {
     return this.wouldPeersDetectRollback(this.id, others);
   }
 
+  /** Returns a test of whether a peer would reveal a rollback to the saved copy. It stays valid after the rollback. */
+  rollbackTest(): (peer: SimulatedNode) => boolean {
+    const reveals = this.evidenceTest(this.id);
+    const positionAt = ({ multiRaft }: SimulatedNode) => multiRaft?.inspect().nodeReports.durablePositionOf(this.id);
+    return (peer) => peer.hasBeenMember && !peer.wiped && reveals(peer, positionAt(peer));
+  }
+
+  /**
+   * Saves what a volume snapshot would hold just after the next start. The node must be down. An open disk cannot be
+   * copied, so this copies it now, and that start is repeated on the copy.
+   */
+  copyDirectoryAfterStart(): void {
+    this.copyDirectory();
+    this.#repeatsNextStartOnCopy = true;
+  }
+
   #createLogger(): Logger {
     const logAt =
       (level: string) =>
@@ -401,6 +425,10 @@ export class SimulatedNode extends SimulatedDisk {
       };
     return { debug: logAt('debug'), info: logAt('info'), warn: logAt('warn'), error: logAt('error') };
   }
+}
+
+function logEndOf({ groupId, replicaId, lastIndex }: Replica): DurablePosition {
+  return { group: groupId, replica: replicaId, index: lastIndex };
 }
 
 /** A JSON replacer that writes an Error as its message. By default an Error's message is omitted. */

@@ -23,6 +23,8 @@ export interface ProcessSupervisorDeps {
   readonly trace: Trace;
   /** Queues an asynchronous task, which completes before virtual time advances. */
   readonly enqueueTask: (run: () => Promise<void>) => void;
+  /** Called before a start is queued. The tasks that it queues run first. */
+  readonly onStartRequested: (node: SimulatedNode) => void;
   /** Called just before a process starts. It may inject a disk fault. */
   readonly beforeStart: (node: SimulatedNode) => void;
   /** Called when a start has failed with ERAFT_VERSION. Returns whether that was expected. */
@@ -55,6 +57,7 @@ export class ProcessSupervisor {
       enqueueTask(() => this.discard(node));
       return;
     }
+    this.#deps.onStartRequested(node);
     trace.recordEvent(`the node on machine ${node.machineId} starts`);
     enqueueTask(async () => {
       if (!this.#mayStart(node)) return;

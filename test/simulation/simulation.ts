@@ -73,6 +73,7 @@ import { OutcomeResolver } from './outcome-resolver.js';
 import type { PairCounts } from './overlaps/coverage.js';
 import { kindOfFault } from './overlaps/names.js';
 import { observePhases } from './overlaps/phases.js';
+import { Rollbacks } from './overlaps/rollbacks.js';
 import { OverlapScheduler } from './overlaps/scheduler.js';
 import { Starters } from './overlaps/starters.js';
 import { installPeerNetworkHooks } from './peer-network-hooks.js';
@@ -175,6 +176,7 @@ export class Simulation implements SimulationContext {
   readonly #continuousBackup: ContinuousBackupWorkload;
   readonly #copies = this.#createShardCopies();
   readonly #overlaps: OverlapScheduler;
+  readonly #rollbacks: Rollbacks;
   #nextObservationAt = 0;
   /** The terms in which the meta group had a leader. */
   readonly #leaderTerms = new Set<number>();
@@ -212,6 +214,7 @@ export class Simulation implements SimulationContext {
       prng: this.prng,
       trace: this.trace,
       enqueueTask: (run) => this.enqueueTask(run),
+      onStartRequested: (node) => this.#rollbacks.onStartRequested(node),
       beforeStart: (node) => {
         const fault = disturbStart(this, startPrng, node);
         if (fault !== null) this.trace.recordEvent(fault);
@@ -268,6 +271,7 @@ export class Simulation implements SimulationContext {
     this.#accessWorkload = new AccessWorkload({ ...this.#workloadDeps, hasLostData });
     this.#backupWorkload = new BackupWorkload(this.#workloadDeps);
     this.#continuousBackup = new ContinuousBackupWorkload(this.#workloadDeps, this, backupTarget);
+    this.#rollbacks = this.#createRollbacks();
     this.#overlaps = this.#createOverlapScheduler();
     this.#livenessPhase = this.#createLivenessPhase();
   }
@@ -426,6 +430,16 @@ export class Simulation implements SimulationContext {
     withdrawStoreDamage(this, node);
   }
 
+  #createRollbacks(): Rollbacks {
+    return new Rollbacks({
+      sim: this,
+      prng: new Prng(this.options.seed, 'rollbacks'),
+      discard: (node) => this.#supervisor.discard(node),
+      onRestored: () => this.#overlaps.onStarted('rollback'),
+      trace: (text) => this.trace.recordEvent(text),
+    });
+  }
+
   #createOverlapScheduler(): OverlapScheduler {
     const prng = new Prng(this.options.seed, 'overlap scheduler');
     const starters = new Starters({
@@ -434,6 +448,7 @@ export class Simulation implements SimulationContext {
       checker: () => this.checker,
       copies: this.#copies,
       supervisor: this.#supervisor,
+      rollbacks: this.#rollbacks,
       placementChanger: this.#placementChanger,
       membershipChanger: this.#membershipChanger,
       alteredData: this.#alteredData,

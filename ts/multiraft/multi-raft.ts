@@ -136,9 +136,11 @@ export class MultiRaft implements TurnRequests, NodeCommands {
   }
 
   /** For the simulator, which checks that a data turn leaves no control work undone. */
-  inspect(): Pick<Components, 'scheduler' | 'controlMessages'> & { readonly loop: EventLoop | undefined } {
-    const { scheduler, controlMessages } = this.#components;
-    return { scheduler, controlMessages, loop: this.#loop };
+  inspect(): Pick<Components, 'scheduler' | 'controlMessages' | 'nodeReports'> & {
+    readonly loop: EventLoop | undefined;
+  } {
+    const { scheduler, controlMessages, nodeReports } = this.#components;
+    return { scheduler, controlMessages, nodeReports, loop: this.#loop };
   }
 
   /** The number of quiescent replicas, for tests. */

@@ -15,7 +15,7 @@ const BINDING_MESSAGES: ReadonlySet<string> = new Set([
 /**
  * A node whose data directory was replaced with an older copy (a rollback) does not vote, lead or acknowledge. Each
  * time a node starts, it stores a new random id, its *incarnation*, in the directory. Detection is possible because all
- * peers remember an incarnation that the old copy lacks.
+ * peers remember an incarnation that the old copy lacks or, for a copy of a running node, an entry that it lacks.
  *
  * Once a node has detected a rollback, by whatever means, it sends no Raft message at all.
  *
@@ -29,8 +29,9 @@ export class RollbackDetected implements Invariant {
   }
 
   onSend({ id, node }: TrackedReplica, { type, to }: Message): void {
-    const { hasDetectedRollback, hasLostIncarnation } = node;
-    if (!hasDetectedRollback && !(hasLostIncarnation && BINDING_MESSAGES.has(type))) return;
+    const { hasDetectedRollback, hasLostIncarnation, hasLostDurablePosition } = node;
+    const isDetectable = hasLostIncarnation || hasLostDurablePosition;
+    if (!hasDetectedRollback && !(isDetectable && BINDING_MESSAGES.has(type))) return;
     const when = hasDetectedRollback ? 'after' : 'before';
     this.#context.fail(
       'RollbackDetected',

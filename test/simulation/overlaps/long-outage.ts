@@ -6,8 +6,8 @@ import type { ProcessSupervisor } from '../process-supervisor.js';
 
 /** The mean times for which the node stays down after `replaceAfterMs`: during its replacement, or beyond it. */
 const EXTRA_DOWN_MS = [300, 3_000];
-/** The probability that the node stays down until the liveness phase has checked its replacement. */
-const STAYS_DOWN_CHANCE = 0.25;
+/** An outage that begins this late may last until the liveness phase has checked the replacement. */
+const LAST_MS = 6_000;
 
 export function startLongOutage(
   sim: SimulationContext,
@@ -18,7 +18,8 @@ export function startLongOutage(
   const downMs = sim.options.replaceAfterMs + prng.exponential(prng.pick(EXTRA_DOWN_MS));
   supervisor.keptDown = [victim];
   sim.killAndRestart(victim, prng.pick(['power', 'process']), downMs);
-  if (prng.chance(STAYS_DOWN_CHANCE)) return `node ${victim.id} is down until the faults have ended`;
+  if (sim.now() > sim.options.safetyMs - LAST_MS && prng.chance(0.7))
+    return `node ${victim.id} is down until the faults have ended`;
   sim.schedule(downMs, () => {
     if (sim.isHealed) return;
     supervisor.keptDown = [];

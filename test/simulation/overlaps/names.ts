@@ -27,15 +27,17 @@ export const FAULTS_BY_KIND = {
   'disk-fault': ['slow-disk', 'hung-disk', 'failed-write', 'power-loss', 'store-write'],
 } as const;
 
-export type FaultKind = keyof typeof FAULTS_BY_KIND;
+/** A `rollback` takes several steps; see rollbacks.ts. */
+export type FaultKind = keyof typeof FAULTS_BY_KIND | 'rollback';
 /** An operation or a kind of fault. */
 export type Activity = Operation | FaultKind;
 
 export const OPERATIONS = Object.keys(PHASES) as readonly Operation[];
-export const FAULT_KINDS = Object.keys(FAULTS_BY_KIND) as readonly FaultKind[];
+const SINGLE_FAULT_KINDS = Object.keys(FAULTS_BY_KIND) as readonly (keyof typeof FAULTS_BY_KIND)[];
+export const FAULT_KINDS: readonly FaultKind[] = [...SINGLE_FAULT_KINDS, 'rollback'];
 export const ACTIVITIES: readonly Activity[] = [...OPERATIONS, ...FAULT_KINDS];
 /** The activities that only some control-plane runs have. */
-const OPTIONAL_ACTIVITIES: readonly Activity[] = ['divergence', 'upgrade', 'dead-node'];
+const OPTIONAL_ACTIVITIES: readonly Activity[] = ['divergence', 'upgrade', 'dead-node', 'rollback'];
 /** The activities of every run in which operations overlap. */
 export const COMMON_ACTIVITIES = ACTIVITIES.filter((activity) => !OPTIONAL_ACTIVITIES.includes(activity));
 
@@ -52,5 +54,5 @@ export function operationOf(phase: Phase): Operation {
 }
 
 export function kindOfFault(name: string): FaultKind | undefined {
-  return FAULT_KINDS.find((kind) => (FAULTS_BY_KIND[kind] as readonly string[]).includes(name));
+  return SINGLE_FAULT_KINDS.find((kind) => (FAULTS_BY_KIND[kind] as readonly string[]).includes(name));
 }

@@ -33,6 +33,7 @@ const PAUSES_MS = {
   split: 1_500,
   divergence: 2_500,
   'dead-node': 4_000,
+  rollback: 500,
 } as const;
 /** The cluster gets this long to form and to receive some data, before the activities in `PAUSES_MS` may start. */
 const START_DELAY_MS = 1_500;
@@ -46,6 +47,7 @@ const WEIGHTS: Partial<Record<Activity, number>> = {
   move: 3,
   replacement: 3,
   'dead-node': 3,
+  rollback: 3,
   split: 2,
   decommission: 2,
 };
@@ -69,8 +71,8 @@ const weightOf = (activity: Activity): number => WEIGHTS[activity] ?? 1;
 const keyOf = ({ phase, subject }: ActivePhase): string => `${phase} of ${subject}`;
 
 function pauseAfter(activity: Activity): keyof typeof PAUSES_MS | undefined {
-  if (!isOperation(activity)) return 'fault';
-  return activity in PAUSES_MS ? (activity as keyof typeof PAUSES_MS) : undefined;
+  if (activity in PAUSES_MS) return activity as keyof typeof PAUSES_MS;
+  return isOperation(activity) ? undefined : 'fault';
 }
 
 export class OverlapScheduler {

@@ -16,8 +16,9 @@ import type { SimulatedNode } from '../node.js';
 import type { ProcessSupervisor } from '../process-supervisor.js';
 import type { ShardCopies } from '../shard-copies.js';
 import { startLongOutage } from './long-outage.js';
-import { type Activity, FAULTS_BY_KIND, type FaultKind } from './names.js';
+import { type Activity, FAULTS_BY_KIND } from './names.js';
 import type { ActivePhase } from './phases.js';
+import type { Rollbacks } from './rollbacks.js';
 
 const SHARDS_MAX = 6;
 /** A removal leaves at least this many members. Otherwise a node joins instead. */
@@ -43,6 +44,7 @@ export interface StartersDeps {
   readonly alteredData: AlteredData;
   readonly upgrader: RollingUpgrader;
   readonly backupWorkload: BackupWorkload;
+  readonly rollbacks: Rollbacks;
   readonly splitKeys: readonly string[];
   /** Returns false if the fault has found no target. */
   readonly injectFault: (name: FaultName, targets: readonly SimulatedNode[]) => boolean;
@@ -88,12 +90,14 @@ export class Starters {
         return this.#deps.upgrader.step(focus.nodes);
       case 'dead-node':
         return this.#keepNodeDown(focus);
+      case 'rollback':
+        return this.#deps.rollbacks.start(this.#deps.prng.shuffled(focus.nodes));
       default:
         return this.#injectFault(activity, focus);
     }
   }
 
-  #injectFault(kind: FaultKind, focus: Focus): boolean {
+  #injectFault(kind: keyof typeof FAULTS_BY_KIND, focus: Focus): boolean {
     const { sim, prng, injectFault } = this.#deps;
     if (sim.options.serialOutages && this.#members.some(({ running, clock }) => !running || clock?.paused))
       return false;
@@ -204,7 +208,9 @@ export class Starters {
   /** Also releases a shard, because a pinned shard ignores the count. */
   #changeReplicaCount(): boolean {
     const { sim, prng, placementChanger } = this.#deps;
-    const counts = [1, 2, 3, 4, 5].filter((count) => count >= sim.options.replicasMin && count <= this.#members.length);
+    // The replicas of a dead node are replaced only if there is a spare node.
+    const countMax = this.#members.length - Number(sim.options.overlaps.includes('dead-node'));
+    const counts = [1, 2, 3, 4, 5].filter((count) => count >= sim.options.replicasMin && count <= countMax);
     if (counts.length === 0 || this.#shards.length === 0) return false;
     placementChanger.request({ type: 'release', shard: prng.pick(this.#shards).group, force: true });
     return placementChanger.request({ type: 'replicas', count: prng.pick(counts), force: true });
