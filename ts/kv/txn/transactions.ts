@@ -48,6 +48,8 @@ export class Transactions {
   #sweepTimer: Timer | null = null;
   /** The last time at which this shard had a lock or any other cross-shard work. */
   #lastActiveAt = Number.NEGATIVE_INFINITY;
+  /** An index at or after the log entry of the latest step. Until that is applied, the sweep may not see its lock. */
+  #lastStepIndex = 0;
   /**
    * The existing locks, by their unique name. `resolveAt` is the time at which this replica starts to resolve a lock,
    * and is infinite while it is doing so.
@@ -121,6 +123,7 @@ export class Transactions {
    * will never be proposed.
    */
   onProposed(index: number, waiters: readonly PendingRequest[]): void {
+    this.#lastStepIndex = index;
     this.#participant.onProposed(index, waiters);
   }
 
@@ -137,6 +140,7 @@ export class Transactions {
     this.#sweepTimer?.cancel();
     this.#sweepTimer = null;
     this.#openLocks.clear();
+    this.#lastStepIndex = 0;
     this.#coordinator.stop();
     this.#participant.stop();
     // Passing infinity as the current time makes all blocked requests stop waiting.
@@ -178,7 +182,7 @@ export class Transactions {
     blockedRequests.sweep(now, /* mayKeepPlace */ !hasStuckLock);
     if (locks.length > 0 || !this.#coordinator.isIdle || !this.#participant.isIdle || !blockedRequests.isIdle)
       this.#lastActiveAt = now;
-    if (now - this.#lastActiveAt < ORPHAN_AGE_MS) this.#scheduleSweep();
+    if (now - this.#lastActiveAt < ORPHAN_AGE_MS || replica.appliedIndex < this.#lastStepIndex) this.#scheduleSweep();
     invariant(locks.length === 0 || this.isActive, 'the leader keeps checking for as long as a lock exists');
   }
 

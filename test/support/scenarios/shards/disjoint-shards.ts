@@ -1,5 +1,6 @@
 // Two shards on disjoint sets of nodes, so that each step of a cross-shard transaction is a network message that a test
 // can delay.
+import type { KvNodeOptions } from '../../../../ts/kv/kv-node.js';
 import { WRITE_FRAME_HEADERS_OFFSET } from '../../../../ts/proto/command-batch.js';
 import { FRAME } from '../../../../ts/proto/frame.js';
 import { PEER_PREFIX_BYTES } from '../../../../ts/proto/peer-frames.js';
@@ -17,8 +18,8 @@ export const COORDINATOR = { key: '7', nodes: [4, 5, 6] };
 const FORWARDED_FRAME_OFFSET = PEER_PREFIX_BYTES + 40;
 
 /** Starts six nodes with the shards `PARTICIPANT` and `COORDINATOR`, and sets the keys 1, 3 and 7 to '0'. */
-export async function openDisjointShards(seed: number): Promise<ShardedHarness> {
-  const harness = await ShardedHarness.open({ seed, nodes: 6, splits: '5' });
+export async function openDisjointShards(seed: number, options: Partial<KvNodeOptions> = {}): Promise<ShardedHarness> {
+  const harness = await ShardedHarness.open({ seed, nodes: 6, splits: '5', options });
   for (const { key, nodes } of [PARTICIPANT, COORDINATOR]) await moveShard(harness, key, nodes);
   for (const key of '137') await harness.runUntilDone(harness.textKv.put(key, '0'));
   // A first cross-shard transaction opens the client's session.

@@ -107,6 +107,23 @@ test('a coordinator with slow disks still forgets the finished transaction', asy
   await waitForNoTransactions(harness);
 });
 
+test('a coordinator whose forget step is refused repeats it, although the transaction is applied much later', async () => {
+  await using harness = await openDisjointShards(5231, { limits: { applyIdleMs: 1_000, uncommittedBytesMax: 1 } });
+  const stall = (isStalled: boolean) => {
+    for (const id of COORDINATOR.nodes) harness.sim.node(id).isDiskStalled = isStalled;
+  };
+  await harness.runFor(3_000);
+  await harness.runUntilDone(incrementAll(harness.textKv, '17'));
+  // While this write is uncommitted, the coordinator's log takes no further entry.
+  stall(true);
+  const write = harness.textKv.put('8', 'x');
+  await harness.runFor(150);
+  stall(false);
+  await harness.runUntilDone(write);
+  await harness.runFor(3_000);
+  await waitForNoTransactions(harness);
+});
+
 test('a participant stays locked while the coordinator waits for another participant', async () => {
   await using harness = await openDisjointShards(5204);
   await harness.runUntilDone(harness.cluster.split('2'));
