@@ -31,6 +31,8 @@ export type UnavailabilityCause =
    * the node, so the node cannot tell whether it has had the replica before.
    */
   | 'voter-missed-two-splits'
+  /** Each running voter has received a snapshot of the parent instead of the split. A learner cannot lead. */
+  | 'only-learners-have-state'
   /** Two damaged nodes have each missed a split. Each needs the other's vote in a new shard to discard its store. */
   | 'rebuilds-wait-for-each-other'
   /** One node waits for a shard's state before it creates a replica of a descendant, and another does the reverse. */
@@ -86,6 +88,7 @@ export class Availability {
   /** The cases that docs/internals/replica-safety.md lists for a new shard. They last only while a member is down. */
   #causeInNewShard(group: GroupChecker, nodes: readonly SimulatedNode[]): UnavailabilityCause | undefined {
     if (this.#deps.copies.membersOf(group).every(({ running }) => running)) return undefined;
+    if (this.#haveVotersSkippedSplit(group)) return 'only-learners-have-state';
     const isDamaged: Obstacle = (node, held) =>
       node.storeCondition.phase === 'confirming' && node.multiRaft?.find(held.group) !== undefined;
     const awaitsRelative: Obstacle = (node, held, lacked) =>
@@ -103,6 +106,18 @@ export class Availability {
       if (!this.#hasQuorum(group, willing)) return cause;
     }
     return undefined;
+  }
+
+  /** Returns whether no running voter has an entry of the new shard, or can still apply the split that creates it. */
+  #haveVotersSkippedSplit(group: GroupChecker): boolean {
+    const { copies } = this.#deps;
+    const conf = copies.confOf(group);
+    if (conf === undefined || group.origin === null) return false;
+    const voters = new RaftConfiguration(confStateOf(conf)).allVoters.map(nodeOf);
+    const holders = copies.intactHoldersOf(group);
+    return this.#deps.nodes
+      .filter((node) => voters.includes(node.id) && this.#runsWithIntactLog(node))
+      .every((node) => !holders.includes(node) && (node.tracker.find(group.group)?.image.log.length ?? 0) === 0);
   }
 
   #hasMissedTwoSplits(group: GroupChecker, node: SimulatedNode): boolean {
