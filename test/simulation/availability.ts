@@ -62,7 +62,12 @@ export class Availability {
   get unavailable(): { readonly group: number; readonly cause: UnavailabilityCause | undefined }[] {
     return this.#deps.groups
       .filter((group) => !isAvailable(group))
-      .map((group) => ({ group: group.group, cause: this.#ownCause(group) ?? this.#causeInOtherGroup(group) }));
+      .map((group) => ({ group: group.group, cause: this.causeFor(group) }));
+  }
+
+  /** Returns the accepted cause for the group to be unavailable, or to become so when damaged voters stop taking entries. */
+  causeFor(group: GroupChecker): UnavailabilityCause | undefined {
+    return this.#ownCause(group) ?? this.#causeInOtherGroup(group);
   }
 
   #ownCause(group: GroupChecker): UnavailabilityCause | undefined {

@@ -5,9 +5,9 @@ import { Availability, type AvailabilityDeps } from '../availability.js';
 import type { SimulatedNode } from '../node.js';
 
 /**
- * Returns the groups that still keep the cluster from replacing the replicas on the `dead` nodes: the shards that have
- * such a replica although they are available, and any group that has yet to become available. Returns none if the meta
- * group cannot become available, or if fewer than `replicaCount` nodes may receive replicas.
+ * Returns the shards that still have a replica on a `dead` node, except those with an accepted cause to be unavailable.
+ * Returns none if the meta group has such a cause, or if fewer than `replicaCount` nodes may receive replicas. Returns
+ * the meta group while it has yet to elect a leader.
  */
 export function groupsAwaitingReplacement(
   deps: AvailabilityDeps,
@@ -15,7 +15,8 @@ export function groupsAwaitingReplacement(
   replicaCount: number,
 ): number[] {
   const { groups, copies } = deps;
-  const excused = new Availability(deps).unavailable.flatMap(({ group, cause }) => (cause === undefined ? [] : group));
+  const availability = new Availability(deps);
+  const excused = groups.filter((group) => availability.causeFor(group) !== undefined).map(({ group }) => group);
   const leader = groups.find(({ group }) => group === META_GROUP)?.leader?.node;
   if (excused.includes(META_GROUP)) return [];
   if (leader === undefined) return [META_GROUP];
