@@ -4,7 +4,7 @@ import { availableParallelism } from 'node:os';
 import { type TestContext, test } from 'node:test';
 import { runJobs } from '../../simulation/jobs.js';
 import { describePairs, isReached, missingPairs } from '../../simulation/overlaps/coverage.js';
-import { FAULT_KINDS, phasesOf } from '../../simulation/overlaps/names.js';
+import { FAULT_KINDS, OPERATIONS, phasesOf } from '../../simulation/overlaps/names.js';
 import type { Profile } from '../../simulation/run-options.js';
 import type { RunResult } from '../../simulation/run-seed.js';
 import { Summary } from '../../simulation/summary.js';
@@ -46,5 +46,5 @@ test('40 simulated clusters under client load keep every invariant under faults,
 test('100 simulated clusters keep every invariant while long operations overlap, and recover', async (t) => {
   const { pairs } = await runSeeds(t, 'control-plane', 100);
   assert.ok(isReached(pairs, FAULT_KINDS, ['dead-node/moving']));
-  assert.ok(isReached(pairs, ['rollback'], phasesOf('move')));
+  assert.ok(isReached(pairs, ['rollback'], OPERATIONS.flatMap(phasesOf)));
 });
