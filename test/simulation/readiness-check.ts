@@ -96,9 +96,7 @@ export class ReadinessCheck {
     let keys = this.#oneKeyPerShard();
     while ((await this.#isReady(node)) && node.running) {
       keys = keys.filter((key) => this.#hasQuorum(key));
-      // Requests beyond the node's forwarding limit are rejected, and retried after a backoff, so they need more time.
-      const timeoutMs = keys.length > options.forwardFramesMax ? boundMs / 2 : ATTEMPT_TIMEOUT_MS;
-      const failures = await this.#use(node, listener, keys, timeoutMs);
+      const failures = await this.#use(node, listener, keys);
       if (failures.length === 0) return report({ event: 'ready-node-served', listener });
       if (this.#mayLackForwardSlot()) return;
       keys = failures.map(({ key }) => key);
@@ -122,11 +120,16 @@ export class ReadinessCheck {
     return this.#oneKeyPerShard().some((key) => !this.#hasQuorum(key));
   }
 
-  /** Writes and reads all keys concurrently, over a new connection. */
-  async #use(node: SimulatedNode, listener: Listener, keys: readonly string[], timeoutMs: number): Promise<Failure[]> {
+  /**
+   * Writes and reads all keys over a new connection, as many at a time as the nodes' queues admit. Further requests would
+   * be rejected and retried after a backoff, which takes seconds if a queue has room for only one.
+   */
+  async #use(node: SimulatedNode, listener: Listener, keys: readonly string[]): Promise<Failure[]> {
     const { network, loops, token } = this.#deps;
+    const { forwardFramesMax, proposalFramesMax, readFramesMax } = this.#deps.options;
+    const concurrency = Math.min(forwardFramesMax, proposalFramesMax, readFramesMax);
     if (keys.length === 0) return [];
-    const options = { network, node, token: token(), random: this.#prng.next, timeoutMs };
+    const options = { network, node, token: token(), random: this.#prng.next, timeoutMs: ATTEMPT_TIMEOUT_MS };
     const client = createNodeClient(listener, { ...options, client: loops.processOf(1) });
     const failures: Failure[] = [];
     const useKey = async (key: string): Promise<void> => {
@@ -138,7 +141,7 @@ export class ReadinessCheck {
         if (EraftError.is(error)) failures.push({ key, error });
       }
     };
-    await Promise.all(keys.map(useKey));
+    for (let i = 0; i < keys.length; i += concurrency) await Promise.all(keys.slice(i, i + concurrency).map(useKey));
     client.close();
     return failures;
   }
