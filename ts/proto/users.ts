@@ -103,6 +103,12 @@ export type UsersRequest =
    */
   | { readonly type: 'list' | 'whoami' | 'refresh' | 'persist' | 'confirm' };
 
+/** The response to `persist`. */
+export interface PersistReply {
+  /** The members of the cluster. Absent if the node has not applied the user table, and so may not know them all. */
+  readonly members?: readonly number[];
+}
+
 export const NO_RIGHTS: Rights = { read: [], write: [], monitor: false, admin: false, certificate: false, limits: {} };
 export const USERS_REQUEST_BYTES_MAX = 128 * KiB;
 /** The limit for both `TokenTimes`: 100 years. */
@@ -182,6 +188,12 @@ export function validateRights(input: unknown): Partial<Rights> {
     else if (typeof value !== 'boolean') throwBadRequest(`${name} must be true or false`);
   }
   return rights;
+}
+
+/** Ignores a list of members that is invalid. */
+export function decodePersistReply(body: Uint8Array): PersistReply {
+  const { members }: PersistReply = decodeJson(body, USERS_REQUEST_BYTES_MAX);
+  return Array.isArray(members) && members.every(Number.isSafeInteger) ? { members } : {};
 }
 
 function validateLimits(input: unknown): void {

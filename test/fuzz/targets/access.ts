@@ -6,7 +6,13 @@ import type { PeerCertificate } from 'node:tls';
 import { validateToken } from '../../../ts/base/token.js';
 import { applyUserChange, decodeUserTable, type UserTable } from '../../../ts/kv/auth/user-table.js';
 import { decodeJoinToken } from '../../../ts/proto/members.js';
-import { decodeUsersRequest, NO_RIGHTS, prefixToBytes, type UsersRequest } from '../../../ts/proto/users.js';
+import {
+  decodePersistReply,
+  decodeUsersRequest,
+  NO_RIGHTS,
+  prefixToBytes,
+  type UsersRequest,
+} from '../../../ts/proto/users.js';
 import { parseRights } from '../../../ts/server/http/users.js';
 import { certificateNodeId, nodeCommonName } from '../../../ts/tls/identity.js';
 import { bufferOf, decoder, hasErrorCode, type Target } from '../decoder.js';
@@ -42,6 +48,7 @@ export const ACCESS: Target = {
       }
     },
   }),
+  'persist-reply': decoder({ ...jsonInTable(decodePersistReply, { members: [1, 2, 3] }, {}), encode: jsonOf }),
   'user-table': decoder({
     samples: [jsonOf(USER_TABLE)],
     decode: decodeUserTable,

@@ -2,6 +2,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
+import { FRAME, frameBody, META_GROUP } from '../../../ts/proto/frame.js';
+import { decodeJson, encodeJson } from '../../../ts/proto/json-frames.js';
+import { isRaftFrame } from '../../../ts/transport/memory-network.js';
+import { decodeRaftMessages } from '../../simulation/invariant-checker.js';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 import { fillDisk } from '../../support/simulated/simulation.js';
 
@@ -102,6 +106,29 @@ for (const disk of ['low on its reserve', 'full'])
     await harness.start(3);
     await harness.runUntil(acceptsAda, 'node 3 to load its users', 5_000);
     assert.equal(acceptsEve(), false);
+  });
+
+for (const isReachable of [true, false])
+  test(`a revocation through a lagging node ${isReachable ? 'reaches' : 'reports'} a member that the node does not know`, async () => {
+    await using harness = await open(7206);
+    const { sim } = harness;
+    await addUser(harness, 'eve');
+    sim.hub.faultModel = (_from, to, frame) => {
+      const isAppend = isRaftFrame(frame) && decodeRaftMessages(frame).some(({ start, end }) => end > start);
+      return { delays: to === 3 && isAppend ? [] : [1], inOrder: true };
+    };
+    const added = await harness.addNode();
+    const revisionOn = (id: number) => usersFileOf(harness, id).savedUsersRevision();
+    await harness.runUntil(() => revisionOn(added) === revisionOn(1), 'the new node to load the users');
+    assert.deepEqual(sim.node(3).multiRaft?.membership.ids, [1, 2, 3]);
+    if (!isReachable) await harness.crash(added);
+    const request = encodeJson({ type: 'remove', name: 'eve', change: '0123456789abcdef' }, FRAME.users, META_GROUP, 1);
+    const reply = new Promise<Uint8Array>((resolve) =>
+      sim.kvNode(3).service.handle(request, { alive: true, reply: (frame) => resolve(frame.slice()) }),
+    );
+    const response = decodeJson(frameBody(await harness.runUntilDone(reply)), 1_000);
+    assert.deepEqual(response, { users: [], unconfirmedNodes: isReachable ? [] : [added] });
+    if (isReachable) assert.equal(revisionOn(added), revisionOn(1));
   });
 
 test('a node with a diverged replica confirms a revocation', async () => {

@@ -4,7 +4,7 @@ import type { WallClocks } from '../../multiraft/peers/wall-clocks.js';
 import { effectiveCostBudgets } from '../../proto/cost-budgets.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { encodeJson } from '../../proto/json-frames.js';
-import { decodeUsersRequest, type UsersRequest } from '../../proto/users.js';
+import { decodePersistReply, decodeUsersRequest, type PersistReply, type UsersRequest } from '../../proto/users.js';
 import type { RecordEvent } from '../events/event.js';
 import type { InternalClient } from '../internal-client.js';
 import type { PendingRequest } from '../pending-request.js';
@@ -179,26 +179,28 @@ export class UserHandler {
   async #execute(request: UsersRequest, pending: PendingRequest): Promise<object> {
     if ('change' in request) {
       const { table, isRevocation } = await this.#enqueue(() => this.#applyChange(request, pending));
-      const unconfirmedNodes = await this.#refreshAllNodes(/* durably */ isRevocation);
+      if (!isRevocation) await this.#refreshAllNodes();
+      const unconfirmedNodes = isRevocation ? await this.#persistOnAllNodes() : [];
       const users = table.users.filter(({ name }) => name === request.name).map(toUser);
-      return { users, unconfirmedNodes: isRevocation ? unconfirmedNodes : [] };
+      return { users, unconfirmedNodes };
     }
     if (request.type === 'whoami') return pending.requester.caller?.whoami ?? ANONYMOUS_USER;
     if (request.type === 'list') return { users: (await this.#deps.userStore.readLatest()).table.users.map(toUser) };
-    if (request.type === 'confirm') return { unconfirmedNodes: await this.#refreshAllNodes(/* durably */ true) };
+    if (request.type === 'confirm') return { unconfirmedNodes: await this.#persistOnAllNodes() };
     // A peer sends `refresh` or `persist` after it has changed a user.
-    await this.#refresh(/* durably */ request.type === 'persist');
-    return {};
+    return this.#refresh(/* durably */ request.type === 'persist');
   }
 
   /** Loads the latest user table on all threads, and with `durably`, waits until it is on this node's disk. */
-  async #refresh(durably: boolean): Promise<void> {
+  async #refresh(durably: boolean): Promise<PersistReply> {
     const deadline = this.#deps.clock.now() + CONFIRM_TIMEOUT_MS;
     await this.#refresher?.refresh();
     if (durably && (await this.#refresher?.waitUntilDurable(deadline)) === false)
       throw new EraftError('ERAFT_UNAVAILABLE', 'this node has not written the latest user table to disk yet');
     if (!this.#subscribers.isEmpty && !(await this.#subscribers.haveConfirmedBy(this.#deps.clock, deadline)))
       throw new EraftError('ERAFT_UNAVAILABLE', 'a listener thread of this node has not loaded the latest user table');
+    const knowsMembers = durably && (await this.#refresher?.hasAppliedTable()) !== false;
+    return knowsMembers ? { members: this.#deps.cluster.membership.ids } : {};
   }
 
   #enqueue<T>(task: () => Promise<T>): Promise<T> {
@@ -246,24 +248,41 @@ export class UserHandler {
   }
 
   /**
-   * Makes all nodes reload the user table, so that a change is in force before its response is sent. Returns the nodes
-   * that have not confirmed that in time. They learn of the change later, through Raft replication.
+   * Makes the nodes reload the user table, so that a change is in force before its response is sent. Those that do not
+   * respond in time learn of it through Raft replication, and are not reported.
    */
-  async #refreshAllNodes(durably: boolean): Promise<number[]> {
-    const { membership } = this.#deps.cluster;
-    const confirmed = new Set<number>();
-    const refresh = async (node: number): Promise<void> => {
-      await (node === membership.id ? this.#refresh(durably) : this.#refreshPeer(node, durably));
-      confirmed.add(node);
-    };
-    await Promise.allSettled(membership.ids.map(refresh));
-    // The members are listed again, because this node may only now have applied the addition of one.
-    return membership.ids.filter((node) => !confirmed.has(node));
+  async #refreshAllNodes(): Promise<void> {
+    await Promise.allSettled(
+      this.#deps.cluster.membership.ids.map((node) => this.#refreshOn(node, /* durably */ false)),
+    );
   }
 
-  #refreshPeer(node: number, durably: boolean): Promise<void> {
+  // SAFETY: this node lags, and does not know all members.
+  // Claim:   if no node is returned, each member that was added before the last change of the users has that change on
+  //          its disk.
+  // Why:     a node lists the members only if it has applied that change, and so all earlier additions. A member that
+  //          is missing from one such list was therefore added later, or has been removed.
+  // Tested:  test/unit/scenarios/users.test.ts
+  /** Makes all nodes load and save the user table. Returns the nodes that have not confirmed that in time. */
+  async #persistOnAllNodes(): Promise<number[]> {
+    const { ids, id: ownId } = this.#deps.cluster.membership;
+    const confirmed = new Set<number>();
+    let members: readonly number[] | undefined;
+    const persistOn = async (node: number): Promise<void> => {
+      const { members: listed } = await this.#refreshOn(node, /* durably */ true);
+      confirmed.add(node);
+      if (listed !== undefined) members = (members ?? listed).filter((member) => listed.includes(member));
+    };
+    await Promise.allSettled(ids.map(persistOn));
+    await Promise.allSettled((members ?? []).filter((node) => !ids.includes(node)).map(persistOn));
+    return (members ?? ids).filter((node) => !confirmed.has(node) || (members === undefined && node === ownId));
+  }
+
+  #refreshOn(node: number, durably: boolean): Promise<PersistReply> {
+    const { cluster, client } = this.#deps;
+    if (node === cluster.membership.id) return this.#refresh(durably);
     const frame = encodeJson({ type: durably ? 'persist' : 'refresh' }, FRAME.users, META_GROUP, /* requestId */ 0);
     const timeoutMs = durably ? CONFIRM_TIMEOUT_MS : REFRESH_TIMEOUT_MS;
-    return this.#deps.client.requestFromPeer(node, frame, FRAME.usersReply, () => undefined, timeoutMs);
+    return client.requestFromPeer(node, frame, FRAME.usersReply, decodePersistReply, timeoutMs);
   }
 }
