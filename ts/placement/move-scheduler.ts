@@ -1,5 +1,5 @@
 // Turns the planner's result (plan.ts) into commands for shard leaders: move the shard to these nodes, or transfer its
-// leadership. Only a few shards move at a time, and a started move runs to completion.
+// leadership. Only a few shards move at a time, and a later plan does not redirect a move for balance.
 
 import type { ControlMessage, ShardDescriptor } from '../proto/control-messages.js';
 import { areSameNodes } from '../proto/placement.js';
@@ -71,10 +71,7 @@ export class MoveScheduler {
     const { placements, leaders } = planWithinRoom(nodes, shards, (usable) =>
       planPlacement(usable, planShards, replicationFactor, smallShardBytes),
     );
-    const unsafe = shards.filter((shard) => this.#wouldDecideDispute(shard, placements.get(shard.group)));
-    for (const { group } of unsafe) this.#activeMoves.delete(group);
-    const allowed = [...placements].filter(([group]) => !unsafe.some((shard) => shard.group === group));
-    this.#startMoves(allowed, nodes, shards, nowMs);
+    this.#startMoves(placements, nodes, shards, nowMs);
     const commands: ControlMessage[] = [];
     for (const { group, confIndex, learners, nodes: currentNodes } of shards) {
       // Learners without an active move are left over from an aborted move. A `place` command for the current nodes
@@ -85,18 +82,6 @@ export class MoveScheduler {
     for (const [group, node] of leaders)
       if (!this.#activeMoves.has(group)) commands.push({ type: 'transferLeadership', group, node });
     return commands;
-  }
-
-  // SAFETY: a node of a disputed shard is lost or removed.
-  // Claim:   the cluster does not give one side of the dispute a quorum by itself.
-  // Why:     a new replica is a copy of the leader. The shard therefore moves only to the nodes that the operator has
-  //          named, or while it has the leader that the operator has chosen.
-  // Tested:  test/sim/scenarios/consistency.test.ts
-  #wouldDecideDispute({ group, leader, verdict }: ShardDescriptor, to = this.#activeMoves.get(group)?.to): boolean {
-    if (!verdict?.isDisputed || to === undefined) return false;
-    const { pinnedNodes, preferredLeaders } = this.#overrides;
-    const hasChosenLeader = leader !== undefined && leader === preferredLeaders.get(group);
-    return !hasChosenLeader && !areSameNodes(to, pinnedNodes.get(group) ?? []);
   }
 
   /** Removes the moves that have completed, and those with a target node that is leaving the cluster. */
@@ -124,7 +109,7 @@ export class MoveScheduler {
       groupsWithLeader.has(group) && nowMs - move.startedAt < STALLED_MOVE_MS && allHealthy(move.to);
     const initialRoom = new Map(nodes.map(({ id, roomBytes }) => [id, roomBytes]));
     for (const [group, to] of placements) {
-      // Moves that wait for a damaged node limit each other, but hold up no other move.
+      // A move to a damaged node counts toward the limit only when another such move is about to start.
       const isWaiting = this.#waitsForDamagedNode(group, to, shards);
       const progressing = [...this.#activeMoves].filter(
         ([other, move]) =>

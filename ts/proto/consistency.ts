@@ -15,6 +15,8 @@ export interface Verdict {
   readonly diverged: readonly number[];
   /** True if members disagreed, and no quorum agreed. It is then unknown which data is right. */
   readonly isDisputed: boolean;
+  /** The replicas that were voters when the dispute began. Absent without a dispute, and in a shard descriptor. */
+  readonly disputants?: readonly number[];
 }
 
 export const NO_VERDICT: Verdict = { checkedAtMs: undefined, diverged: [], isDisputed: false };

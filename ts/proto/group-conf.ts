@@ -175,9 +175,11 @@ export function encodeGroupConf(conf: GroupConf): Uint8Array {
   const origin = optionalOffset(conf.origin, ({ from, by, limit }) =>
     OriginTable.createOrigin(builder, from, SPLIT_CAUSES.indexOf(by), optionalU64(limit)),
   );
-  const verdict = optionalOffset(conf.verdict, ({ checkedAtMs, diverged, isDisputed }) => {
-    const ids = VerdictTable.createDivergedVector(builder, diverged.filter((id) => conf.members.has(id)).map(BigInt));
-    return VerdictTable.createVerdict(builder, optionalU64(checkedAtMs), ids, isDisputed);
+  const verdict = optionalOffset(conf.verdict, ({ checkedAtMs, diverged, isDisputed, disputants }) => {
+    const createIds = (ids: readonly number[]): number =>
+      VerdictTable.createDivergedVector(builder, ids.filter((id) => conf.members.has(id)).map(BigInt));
+    const [divergedIds, disputantIds] = [createIds(diverged), optionalOffset(disputants, createIds)];
+    return VerdictTable.createVerdict(builder, optionalU64(checkedAtMs), divergedIds, isDisputed, disputantIds);
   });
   const backup = optionalOffset(conf.backup, ({ target, fullEveryMs, retentionMs }) =>
     BackupTable.createBackup(builder, builder.createString(target), BigInt(fullEveryMs), BigInt(retentionMs)),
@@ -347,14 +349,18 @@ function readOrigin(table: TableReader): ShardOrigin {
 }
 
 function readVerdict(table: TableReader, members: GroupConf['members']): Verdict {
-  const { start, count } = table.vector(VERDICT.diverged, 8);
-  if (count > MEMBERS_MAX) throw malformed(`${count} members have diverged, but the limit is ${MEMBERS_MAX}`);
-  const diverged = Array.from({ length: count }, (_, i) => readU64(table.bytes, start + 8 * i));
-  if (!diverged.every((id) => members.has(id))) throw malformed('a diverged replica is not a member');
+  const readIds = (slot: number): ReplicaId[] => {
+    const { start, count } = table.vector(slot, 8);
+    if (count > MEMBERS_MAX) throw malformed(`a verdict names ${count} members, but the limit is ${MEMBERS_MAX}`);
+    const ids = Array.from({ length: count }, (_, i) => readU64(table.bytes, start + 8 * i));
+    if (!ids.every((id) => members.has(id))) throw malformed('a verdict names a replica that is not a member');
+    return ids;
+  };
   return {
     checkedAtMs: table.optional('u64', VERDICT.checkedAtMs),
-    diverged,
+    diverged: readIds(VERDICT.diverged),
     isDisputed: table.bool(VERDICT.isDisputed),
+    ...(table.has(VERDICT.disputants) && { disputants: readIds(VERDICT.disputants) }),
   };
 }
 

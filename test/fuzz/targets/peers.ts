@@ -272,7 +272,7 @@ export const PEERS: Target = {
     origin: { from: 2, by: 'size', limit: 5 },
     readLeaseMs: 0,
     backup: { target: '/backups', fullEveryMs: 1_000, retentionMs: 2_000 },
-    verdict: { checkedAtMs: 2 ** 41, diverged: [2 ** 32 + 1], isDisputed: true },
+    verdict: { checkedAtMs: 2 ** 41, diverged: [2 ** 32 + 1], isDisputed: true, disputants: [2 ** 32 + 1] },
   }),
   'ipc-stream': {
     // Two messages, each after a u32 length: a client frame, and a zero byte followed by JSON.

@@ -543,7 +543,7 @@ test('disputed shards are not rebalanced, which would copy one replica and delet
 });
 
 for (const departure of ['is lost', 'is removed'] as const) {
-  test(`if a node of a disputed shard ${departure}, its replica is replaced only from the leader that the operator chooses`, async () => {
+  test(`if a node of a disputed shard ${departure}, its replacement does not decide the dispute`, async () => {
     await using harness = await open(7122, { nodes: 4, splits: '5', options: { limits: { replaceAfterMs: 2_000 } } });
     const { cluster, sim } = harness;
     const shard = shardOf(harness, '7');
@@ -551,20 +551,18 @@ for (const departure of ['is lost', 'is removed'] as const) {
     const nodesOfShard = () => sim.node(good).multiRaft?.shardMap.nodesOf(shard) ?? [];
     await harness.runUntilDone(cluster.lead(good));
     await harness.runUntilDone(cluster.lead(bad, { shard }));
-    await harness.runUntilDone(cluster.release(shard));
     alter(harness, bad, '7');
+    const copy = sim.ids.find((node) => !nodesOfShard().includes(node)) ?? assert.fail();
+    sim.node(copy).hasAlteredData = true;
     await harness.crash(dead);
     assert.ok((await check(harness)).includes(`${shard} disputed`));
-    if (departure === 'is removed')
-      await assert.rejects(harness.runUntilDone(cluster.remove(dead, { timeoutMs: 3_000 })), {
-        code: 'ERAFT_TIMEOUT',
-        message: new RegExp(`eraft shard lead ${shard}`),
-      });
-    await harness.runFor(5_000);
-    assert.deepEqual(nodesOfShard(), [bad, good, dead]);
-    await harness.runUntilDone(cluster.lead(good, { shard }));
+    if (departure === 'is removed') await harness.runUntilDone(cluster.remove(dead));
     await harness.runUntil(() => !nodesOfShard().includes(dead), 'the replacement of the replica');
-    assert.ok((await check(harness)).includes(`${shard} diverged ${bad}`));
+    assert.ok((await check(harness)).includes(`${shard} disputed`));
+    await harness.runUntilDone(cluster.lead(good, { shard }));
+    const rebuilt = await harness.runUntilDone(cluster.rebuild(shard, bad, { from: good }));
+    assert.equal(summarize(rebuilt.check), `${shard} diverged ${copy}`);
+    assert.equal(summarize((await harness.runUntilDone(cluster.rebuild(shard, copy))).check), `${shard} consistent`);
     assert.equal(await harness.runUntilDone(harness.textKv.get('7')), 'b');
   });
 }

@@ -37,6 +37,8 @@ export class AlteredData {
   readonly #unusedKeys = new Set<string>();
   /** The chunks of the snapshot that each replica has last received. */
   readonly #chunks = new WeakMap<TrackedReplica, Buffer[]>();
+  /** For each disputed group, its voters when the dispute was first observed. */
+  readonly #disputants = new Map<number, readonly number[]>();
 
   constructor(deps: AlteredDataDeps) {
     this.#deps = deps;
@@ -153,14 +155,21 @@ export class AlteredData {
     return PROBE_KEYS.filter((key) => (entries.get(key)?.value ?? PROBE_VALUE) !== PROBE_VALUE);
   }
 
-  /** Once altered replicas have become a quorum, a check marks the others. */
+  /**
+   * If altered replicas are a quorum, allows a check to mark any member. During a dispute, only those count that were
+   * voters when it began.
+   */
   observe(): void {
     if (!this.#isEnabled) return;
     const { sim, checker } = this.#deps;
     for (const { group, replicas, leader } of checker().groups) {
-      const conf = leader?.runningReplica?.latestConf;
+      if (leader?.runningReplica?.isEstablishedLeader !== true) continue;
+      const conf = leader.runningReplica.latestConf;
+      const disputants = this.#disputants.get(group) ?? conf.allVoters;
+      if (leader.runningReplica.conf.verdict?.isDisputed) this.#disputants.set(group, disputants);
+      else this.#disputants.delete(group);
       const isAltered = (id: number): boolean => replicas.some((each) => each.id === id && each.alteredKeys.size > 0);
-      if (conf?.voteResult(isAltered) !== 'won') continue;
+      if (conf.voteResult((id) => disputants.includes(id) && isAltered(id)) !== 'won') continue;
       const members = [...conf.allVoters, ...conf.learners].map(nodeOf);
       for (const node of sim.nodes) if (members.includes(node.id)) node.divergentGroups.add(group);
     }

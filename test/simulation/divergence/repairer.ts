@@ -89,10 +89,6 @@ export class DivergenceRepairer {
     const plan = isMismatch(this.#verdictOf(group)) ? this.#plan(group) : undefined;
     if (plan === undefined) return;
     const { target, trusted, mustNameSource } = plan;
-    // A dead node's replica of a disputed shard is replaced only once the administrator has chosen its leader.
-    const running = this.#membersOf(group).filter(({ node }) => node.running);
-    const hasLostMember = running.length < (this.#deps.copies.confOf(group)?.members.size ?? 0);
-    if (hasLostMember && this.#verdictOf(group).isDisputed) this.#makeLeader(trusted);
     if (this.#verdictOf(group).isDisputed) this.#leaveDamagedNodesWithoutReplica(group);
     if (target === undefined) return;
     if (group.group !== META_GROUP && this.#isNeeded(group, target)) this.#moveShard(group, trusted);

@@ -182,14 +182,6 @@ export class PlacementHandler {
       const progress = `${reason}. Start those nodes. If they are permanently lost, use eraft recover; data that only they held is lost`;
       return { progress, isPaused: true };
     }
-    const { shards: layout } = this.#controller.currentLayout;
-    const hasChosenLeader = (group: number): boolean =>
-      layout.some(({ shard, leader, wantedLeader }) => shard === group && leader === wantedLeader);
-    const disputed = remaining.find(({ group, verdict }) => verdict?.isDisputed && !hasChosenLeader(group));
-    if (disputed !== undefined) {
-      const progress = `the replicas of shard ${disputed.group} differ, and a new one would copy the leader. Choose the node that you trust: eraft shard lead ${disputed.group} NODE`;
-      return { progress, isPaused: true };
-    }
     const risk = this.#controller.pausedDrains.get(node);
     return risk === undefined
       ? { progress: `${formatCount(remaining.length, 'shard')} must still move`, isPaused: false }

@@ -173,7 +173,13 @@ export class DescriptorBroadcast {
       bytes: range.bytes,
       index: appliedIndex,
       origin: conf.origin,
-      ...(verdict && { verdict: { ...verdict, diverged: verdict.diverged.map(nodeOf) } }),
+      ...(verdict && {
+        verdict: {
+          checkedAtMs: verdict.checkedAtMs,
+          isDisputed: verdict.isDisputed,
+          diverged: verdict.diverged.map(nodeOf),
+        },
+      }),
     };
   }
 

@@ -10,7 +10,7 @@ export const SPLIT_LIMIT = { max: 0 } as const;
 
 export const ORIGIN = { from: 0, cause: 1, limit: 2 } as const;
 
-export const VERDICT = { checkedAtMs: 0, diverged: 1, isDisputed: 2 } as const;
+export const VERDICT = { checkedAtMs: 0, diverged: 1, isDisputed: 2, disputants: 3 } as const;
 
 export const BACKUP = { target: 0, fullEveryMs: 1, retentionMs: 2 } as const;
 

@@ -45,8 +45,18 @@ isDisputed():boolean {
   return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
 }
 
+disputants(index: number):bigint|null {
+  const offset = this.bb!.__offset(this.bb_pos, 10);
+  return offset ? this.bb!.readUint64(this.bb!.__vector(this.bb_pos + offset) + index * 8) : BigInt(0);
+}
+
+disputantsLength():number {
+  const offset = this.bb!.__offset(this.bb_pos, 10);
+  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
+}
+
 static startVerdict(builder:flatbuffers.Builder) {
-  builder.startObject(3);
+  builder.startObject(4);
 }
 
 static addCheckedAtMs(builder:flatbuffers.Builder, checkedAtMs:bigint) {
@@ -73,17 +83,34 @@ static addIsDisputed(builder:flatbuffers.Builder, isDisputed:boolean) {
   builder.addFieldInt8(2, +isDisputed, +false);
 }
 
+static addDisputants(builder:flatbuffers.Builder, disputantsOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(3, disputantsOffset, 0);
+}
+
+static createDisputantsVector(builder:flatbuffers.Builder, data:bigint[]):flatbuffers.Offset {
+  builder.startVector(8, data.length, 8);
+  for (let i = data.length - 1; i >= 0; i--) {
+    builder.addInt64(data[i]!);
+  }
+  return builder.endVector();
+}
+
+static startDisputantsVector(builder:flatbuffers.Builder, numElems:number) {
+  builder.startVector(8, numElems, 8);
+}
+
 static endVerdict(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
 }
 
-static createVerdict(builder:flatbuffers.Builder, checkedAtMs:bigint|null, divergedOffset:flatbuffers.Offset, isDisputed:boolean):flatbuffers.Offset {
+static createVerdict(builder:flatbuffers.Builder, checkedAtMs:bigint|null, divergedOffset:flatbuffers.Offset, isDisputed:boolean, disputantsOffset:flatbuffers.Offset):flatbuffers.Offset {
   Verdict.startVerdict(builder);
   if (checkedAtMs !== null)
     Verdict.addCheckedAtMs(builder, checkedAtMs);
   Verdict.addDiverged(builder, divergedOffset);
   Verdict.addIsDisputed(builder, isDisputed);
+  Verdict.addDisputants(builder, disputantsOffset);
   return Verdict.endVerdict(builder);
 }
 }
