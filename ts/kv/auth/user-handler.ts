@@ -199,7 +199,7 @@ export class UserHandler {
       throw new EraftError('ERAFT_UNAVAILABLE', 'this node has not written the latest user table to disk yet');
     if (!this.#subscribers.isEmpty && !(await this.#subscribers.haveConfirmedBy(this.#deps.clock, deadline)))
       throw new EraftError('ERAFT_UNAVAILABLE', 'a listener thread of this node has not loaded the latest user table');
-    const knowsMembers = durably && (await this.#refresher?.hasAppliedTable()) !== false;
+    const knowsMembers = durably && (await this.#deps.userStore.isLocalTableCurrent());
     return knowsMembers ? { members: this.#deps.cluster.membership.ids } : {};
   }
 
@@ -257,9 +257,9 @@ export class UserHandler {
     );
   }
 
-  // SAFETY: this node lags, and does not know all members.
-  // Claim:   if no node is returned, each member that was added before the last change of the users has that change on
-  //          its disk.
+  // SAFETY: a revocation through a node that lags, and so does not know all members.
+  // Claim:   if the result is empty, each member that was added before the last change of the users has that change
+  //          on its disk.
   // Why:     a node lists the members only if it has applied that change, and so all earlier additions. A member that
   //          is missing from one such list was therefore added later, or has been removed.
   // Tested:  test/unit/scenarios/users.test.ts
@@ -275,7 +275,9 @@ export class UserHandler {
     };
     await Promise.allSettled(ids.map(persistOn));
     await Promise.allSettled((members ?? []).filter((node) => !ids.includes(node)).map(persistOn));
-    return (members ?? ids).filter((node) => !confirmed.has(node) || (members === undefined && node === ownId));
+    // If no node could list the members, this node is reported, so that the result is not empty.
+    if (members === undefined) confirmed.delete(ownId);
+    return (members ?? ids).filter((node) => !confirmed.has(node));
   }
 
   #refreshOn(node: number, durably: boolean): Promise<PersistReply> {

@@ -107,12 +107,6 @@ export class UserRefresher {
     return this.#waitUntilSaved(this.#revision, () => this.#deps.clock.now() >= deadline);
   }
 
-  /** Returns whether this node has applied the log up to the loaded table, which it may have read from the leader. */
-  async hasAppliedTable(): Promise<boolean> {
-    const revision = this.#revision;
-    return (await this.#deps.userStore.localRevision().catch(() => NOT_LOADED)) >= revision;
-  }
-
   async #waitUntilSaved(revision: number, shouldGiveUp: () => boolean): Promise<boolean> {
     const { turns, cluster, usersFile } = this.#deps;
     while (!cluster.isStopped) {

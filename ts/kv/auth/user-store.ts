@@ -55,6 +55,16 @@ export class UserStore {
     );
   }
 
+  /** Returns whether this node has applied the latest change of the table. False if that cannot be determined. */
+  async isLocalTableCurrent(): Promise<boolean> {
+    try {
+      const latest = await this.latestRevision();
+      return (await this.localRevision()) >= latest;
+    } catch {
+      return false;
+    }
+  }
+
   /**
    * Tells a backup whether the meta group has rows that must be included: the user table, or the users' idempotency
    * keys. Returns false only if a linearizable read finds neither.
