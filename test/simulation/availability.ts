@@ -120,6 +120,9 @@ export class Availability {
     if (conf === undefined || group.origin === null) return false;
     const voters = new RaftConfiguration(confStateOf(conf)).allVoters.map(nodeOf);
     const holders = copies.intactHoldersOf(group);
+    const isLearnerWithState = (node: SimulatedNode): boolean =>
+      !voters.includes(node.id) && this.#runsWithIntactLog(node);
+    if (!holders.some(isLearnerWithState)) return false;
     return this.#deps.nodes
       .filter((node) => voters.includes(node.id) && this.#runsWithIntactLog(node))
       .every((node) => !holders.includes(node) && (node.tracker.find(group.group)?.image.log.length ?? 0) === 0);
@@ -203,5 +206,9 @@ function isOutdated({ group, runningReplicas }: GroupChecker, node: SimulatedNod
   const own = node.multiRaft?.find(group);
   if (own === undefined) return false;
   const ahead = runningReplicas.filter(({ commitIndex }) => commitIndex > own.lastIndex);
-  return ahead.length > 0 && ahead.every((other) => other.inspect().raft.firstIndex > own.lastIndex + 1);
+  // A damaged replica can pass on its entries only by leading, which a learner or a departing voter cannot.
+  const able = ahead.filter(
+    ({ damage, latestConf, replicaId }) => damage.isIntact || latestConf.voters.includes(replicaId),
+  );
+  return ahead.length > 0 && able.every((other) => other.inspect().raft.firstIndex > own.lastIndex + 1);
 }
