@@ -8,6 +8,9 @@ export interface Job extends ProfileSeed {
   readonly settings: readonly string[];
 }
 
+// Ctrl-C reaches every process of the terminal's group. The first one leaves it to the parent to end this worker.
+process.once('SIGINT', () => undefined);
+
 process.on('message', ({ profile, seed, settings }: Job) => {
   void runSeed(applySettings(drawOptions(seed, profile), settings)).then((result) => process.send?.(result));
 });

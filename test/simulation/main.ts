@@ -3,6 +3,7 @@ import { randomInt } from 'node:crypto';
 import { closeSync, openSync, writeSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { Command, InvalidArgumentError, Option } from 'commander';
+import { errorMessage } from '../../ts/base/errors.js';
 import { runJobs } from './jobs.js';
 import { applySettings, describeOptions, drawOptions } from './options.js';
 import { describePairs } from './overlaps/coverage.js';
@@ -28,7 +29,7 @@ interface Flags {
 
 const MINUTE = 60_000;
 const PROGRESS_INTERVAL_MS = 5 * MINUTE;
-/** The range of the first seed of a series that is limited by time. No test uses these seeds. */
+/** The range of the first seed of a series that is limited by time. It lies above the default seeds of the tests. */
 const FRESH_SEEDS = [1_000_000, 2 ** 30] as const;
 
 function parseNonNegativeInteger(text: string): number {
@@ -37,27 +38,46 @@ function parseNonNegativeInteger(text: string): number {
   return value;
 }
 
+function parsePositive(text: string): number {
+  const value = Number(text);
+  if (!(value > 0 && Number.isFinite(value))) throw new InvalidArgumentError('must be a positive number');
+  return value;
+}
+
+function parsePositiveInteger(text: string): number {
+  parsePositive(text);
+  return parseNonNegativeInteger(text);
+}
+
+function addSetting(setting: string, settings: readonly string[]): string[] {
+  try {
+    applySettings(drawOptions(1), [setting]);
+  } catch (error) {
+    throw new InvalidArgumentError(errorMessage(error));
+  }
+  return [...settings, setting];
+}
+
 function createCommand(): Command {
   return new Command('simulate')
     .description(
       'Runs seeded cluster simulations in virtual time, and checks invariants, liveness and linearizability.',
     )
-    .option('--seed <n>', 'run only this seed', parseNonNegativeInteger)
+    .addOption(
+      new Option('--seed <n>', 'run only this seed')
+        .argParser(parseNonNegativeInteger)
+        .conflicts(['from', 'count', 'minutes']),
+    )
     .addOption(
       new Option('--profile <name>', `the kind of seeds (default: ${DEFAULT_PROFILE}; with --minutes, both)`).choices(
         PROFILES,
       ),
     )
     .option('--from <n>', 'the first seed to run (default: 1; with --minutes, a random one)', parseNonNegativeInteger)
-    .option('--count <n>', 'the number of seeds to run', parseNonNegativeInteger, 200)
-    .option('--minutes <n>', 'run seeds for this long, instead of a fixed count', parseNonNegativeInteger)
-    .option('--jobs <n>', 'the number of worker processes', parseNonNegativeInteger, availableParallelism())
-    .option(
-      '--set <name=value>',
-      'override an option that the seed determines (repeatable)',
-      (text, all: string[]) => [...all, text],
-      [],
-    )
+    .option('--count <n>', 'the number of seeds to run', parsePositiveInteger, 200)
+    .addOption(new Option('--minutes <n>', 'run seeds for this long').argParser(parsePositive).conflicts('count'))
+    .option('--jobs <n>', 'the number of worker processes', parsePositiveInteger, availableParallelism())
+    .option('--set <name=value>', 'override an option that the seed determines (repeatable)', addSetting, [])
     .option('--log <file>', 'with --seed: write a log with one line per event')
     .option('--history <file>', 'with --seed: write the client history as JSON lines')
     .option('--shrink', 'with --seed: search for simpler options that violate the same invariant');
@@ -68,7 +88,10 @@ export async function main(argv: readonly string[]): Promise<number> {
   const program = createCommand(); // exits the process on --help and on unknown options
   program.parse(argv, { from: 'user' });
   const flags = program.opts<Flags>();
-  return flags.seed === undefined ? runMany(flags) : runOne(flags, flags.seed);
+  if (flags.seed !== undefined) return runOne(flags, flags.seed);
+  if ((flags.log ?? flags.history ?? flags.shrink) !== undefined)
+    program.error('error: --log, --history and --shrink need --seed');
+  return runMany(flags);
 }
 
 function print(text: string): void {
@@ -96,7 +119,10 @@ async function runOne(flags: Flags, seed: number): Promise<number> {
   print(describePairs(summary.pairs));
   print(summary.line);
   print(`trace ${result.hash}`); // a hash of all events, so equal for identical runs
-  if (result.violation === null) return 0;
+  if (result.violation === null) {
+    print(`seed ${seed} passed`);
+    return 0;
+  }
   printFailure(result);
   if (flags.shrink === true) {
     const smaller = await shrink(options, (candidate, { violation }) =>
@@ -115,19 +141,25 @@ function printFailure({ seed, violation, details, options, replay }: RunResult):
 /** A series of seeds. Each profile counts up from `from`. */
 class Series {
   readonly from: number;
+  readonly summaries = new Map<Profile, Summary>();
   readonly #flags: Flags;
   readonly #startedAt = Date.now();
   readonly #mix = new ProfileMix();
   readonly #started = new Map<Profile, number>();
-  readonly summaries = new Map<Profile, Summary>();
+  #isInterrupted = false;
 
   constructor(flags: Flags) {
     this.#flags = flags;
     this.from = flags.from ?? (flags.minutes === undefined ? 1 : randomInt(...FRESH_SEEDS));
   }
 
+  interrupt(): void {
+    this.#isInterrupted = true;
+  }
+
   /** Returns null once the count or the time is used up. */
   next(): ProfileSeed | null {
+    if (this.#isInterrupted) return null;
     const { minutes, count } = this.#flags;
     const profile = this.#flags.profile ?? (minutes === undefined ? DEFAULT_PROFILE : this.#mix.next);
     const started = this.#started.get(profile) ?? 0;
@@ -154,6 +186,8 @@ async function runMany(flags: Flags): Promise<number> {
   const length = flags.minutes === undefined ? `to ${series.from + flags.count - 1}` : `for ${flags.minutes} minutes`;
   print(`seeds from ${series.from} ${length}, ${flags.jobs} processes`);
   const progress = setInterval(() => printCounts(series), PROGRESS_INTERVAL_MS);
+  // The first Ctrl-C lets the current seeds finish, so that the totals are printed.
+  process.once('SIGINT', () => series.interrupt());
   await runJobs({
     jobs: flags.jobs,
     settings: flags.set,

@@ -277,6 +277,7 @@ export function applySettings(options: RunOptions, settings: readonly string[]):
   const result: Record<string, unknown> = { ...options };
   for (const setting of settings) {
     const [name = '', value = ''] = setting.split('=', 2);
+    if (name === 'seed' || name === 'profile') throw new Error(`${name} selects all other options; use --${name}`);
     const current = result[name];
     if (Array.isArray(current)) result[name] = value === '' ? [] : value.split(',');
     else if (typeof current === 'boolean' && (value === 'true' || value === 'false')) result[name] = value === 'true';

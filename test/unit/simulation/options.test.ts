@@ -35,7 +35,7 @@ test('a mixed series gives control-plane seeds 70 % of the CPU time', () => {
 });
 
 test('an unknown option or an invalid value is rejected', () => {
-  for (const setting of ['node=3', 'nodes=three', 'nodes=', 'faults=fire'])
+  for (const setting of ['node=3', 'nodes=three', 'nodes=', 'faults=fire', 'seed=2', 'profile=control-plane'])
     assert.throws(() => applySettings(drawOptions(1), [setting]), Error, setting);
 });
 
