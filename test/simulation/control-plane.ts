@@ -1,4 +1,4 @@
-// The `control-plane` profile. Most faults of the product are in long operations, but most of the CPU time of a run
+// The `control-plane` profile. Most bugs are in long operations, but most of the CPU time of a run
 // goes to its clients' calls and to its final checks. This profile keeps the operations, and little of the rest.
 import { KiB, LIMITS } from '../../ts/base/limits.js';
 import { Prng } from '../../ts/simulation/prng.js';
@@ -7,25 +7,41 @@ import type { RunOptions } from './run-options.js';
 
 /** The share of the runs that have each of the optional activities. */
 const OPTIONAL_SHARE = 0.2;
+/** The share of the runs that have one of `WORKLOADS`. */
+const WORKLOAD_SHARE = 0.1;
+const WORKLOADS: readonly Partial<RunOptions>[] = [
+  { accessControl: true },
+  { backupWorkload: true },
+  { coordinationWorkload: true },
+  { readLeaseMs: 500, directReads: true },
+  { redisClients: 1, httpClients: 1, callbackFraction: 0.2 },
+];
 
 /** @param options - The options of a run in which long operations overlap. */
 export function withControlPlaneProfile(options: RunOptions): RunOptions {
-  const steps = [withLittleLoad, withSplitsByLoad, withDivergenceAndUpgrades, withDeadNodes, withRollbacks];
+  const steps = [
+    withBaseOptions,
+    withOneWorkload,
+    withSplitsByLoad,
+    withDivergenceAndUpgrades,
+    withDeadNodes,
+    withRollbacks,
+  ];
   return steps.reduce((drawn, step) => step(drawn), options);
 }
 
-function withLittleLoad(options: RunOptions): RunOptions {
+function withBaseOptions(options: RunOptions): RunOptions {
   const prng = new Prng(options.seed, 'control plane');
   return {
     ...options,
     profile: 'control-plane',
-    ...drawLightLoad(prng),
+    ...drawClients(prng),
     // The logs stay short. Without these limits, they would never be compacted, and few replicas would need a snapshot.
     ...(prng.chance(0.7) && { segmentBytes: 64 * KiB, maxLogBytes: 1, trailingLogBytes: 1 }),
     snapshotStreamsMax: prng.pick([1, 2]),
     safetyMs: prng.pick([12_000, 16_000]),
     firstFaultMs: 2_000,
-    // The nodes that stay down return later, so keeping them down only adds a check.
+    // In most runs, a minority stays down for the check of availability, and returns after it.
     healAll: prng.chance(0.1),
     serveMs: 500,
     checksReadiness: prng.chance(0.1),
@@ -35,7 +51,7 @@ function withLittleLoad(options: RunOptions): RunOptions {
 }
 
 /** Two slow clients. Their few calls still show a lost write or a stale read. */
-function drawLightLoad(prng: Prng) {
+function drawClients(prng: Prng) {
   return {
     clients: 2,
     callersPerClient: 1,
@@ -54,6 +70,12 @@ function drawLightLoad(prng: Prng) {
     directReads: false,
     readLeaseMs: 0,
   } satisfies Partial<RunOptions>;
+}
+
+/** A few runs have one further workload, so that its checks meet the long operations too. */
+function withOneWorkload(options: RunOptions): RunOptions {
+  const prng = new Prng(options.seed, 'one workload');
+  return prng.chance(WORKLOAD_SHARE) ? { ...options, ...prng.pick(WORKLOADS) } : options;
 }
 
 /** A shard splits by load only if there are more nodes than it has replicas. See hot-range-workload.ts. */
@@ -88,7 +110,7 @@ function withDeadNodes(options: RunOptions): RunOptions {
   };
 }
 
-/** In some runs, rollbacks are aimed at operations. The fault budget rarely allows them with fewer than three replicas. */
+/** In some runs, rollbacks hit the nodes of operations. The fault budget rarely allows one with under three replicas. */
 function withRollbacks(options: RunOptions): RunOptions {
   const prng = new Prng(options.seed, 'aimed rollbacks');
   if (!prng.chance(OPTIONAL_SHARE)) return options;
