@@ -1,7 +1,7 @@
 // Divides the CPU time of a long series of seeds between the profiles.
 import type { Profile } from './run-options.js';
 
-/** Control-plane seeds find most faults sooner, but some faults need load. */
+/** Control-plane seeds find most bugs sooner, but some bugs need load. */
 const CONTROL_PLANE_SHARE = 0.7;
 
 export class ProfileMix {

@@ -159,7 +159,7 @@ export interface RunOptions extends ProfileSeed {
   readonly applyIdleMs: number;
   /**
    * How long a node must be unreachable before its shards and its vote are moved. In runs with shards it exceeds the
-   * length of a run, unless overridden.
+   * length of a run, except in those with the activity `dead-node`.
    */
   readonly replaceAfterMs: number;
   readonly autopilotDelayMs: number;

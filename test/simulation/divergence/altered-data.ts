@@ -34,7 +34,7 @@ export interface AlteredDataDeps {
 export class AlteredData {
   readonly #deps: AlteredDataDeps;
   /** The probe keys that have been written. Each is altered only once, because a second flip would undo the first. */
-  readonly #unusedKeys = new Set<string>();
+  readonly #alterableKeys = new Set<string>();
   /** The chunks of the snapshot that each replica has last received. */
   readonly #chunks = new WeakMap<TrackedReplica, Buffer[]>();
   /** For each disputed group, its voters when the dispute was first observed. */
@@ -71,7 +71,7 @@ export class AlteredData {
     stampRequest(frame, FRAME.write, /* requestId */ 1, sim.options.timeoutMs, leader.group);
     sendFrame(sim, leader.node, frame, (bytes) => {
       const response = bytes && decodeResponse(bytes);
-      if (response?.kind === 'written' && response.status === 0) this.#unusedKeys.add(key);
+      if (response?.kind === 'written' && response.status === 0) this.#alterableKeys.add(key);
       else retry();
     });
   }
@@ -79,7 +79,7 @@ export class AlteredData {
   /** Alters a key on the first of `nodes` on which the fault budget allows it, if possible in the `preferred` group. */
   alter(nodes: readonly SimulatedNode[], preferred: number | undefined): boolean {
     const isPreferred = (key: string): number => Number(this.#groupOf(key)?.group === preferred);
-    const keys = [...this.#unusedKeys].sort((a, b) => isPreferred(b) - isPreferred(a));
+    const keys = [...this.#alterableKeys].sort((a, b) => isPreferred(b) - isPreferred(a));
     return nodes.some((node) => keys.some((key) => this.#tryAlter(node, key)));
   }
 
@@ -89,7 +89,7 @@ export class AlteredData {
     const replica = group && node.tracker.find(group.group);
     if (group === undefined || replica === undefined || !sim.faultBudget.canAlterData(group, replica)) return false;
     if (!tryAlterValue(replica, key)) return false;
-    this.#unusedKeys.delete(key);
+    this.#alterableKeys.delete(key);
     replica.alteredKeys.add(key);
     node.divergentGroups.add(group.group);
     trace(`the value of ${key} in group ${group.group} is altered on node ${node.id}`);

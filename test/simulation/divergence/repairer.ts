@@ -23,7 +23,7 @@ import type { TrackedReplica } from '../tracked-replica.js';
 /** The mean time until the administrator notices a verdict, and the interval at which a rebuild is polled. */
 const NOTICE_MS = 1_000;
 const POLL_MS = 200;
-/** How long the cluster may try to repair a group that is beyond the promise. */
+/** How long a dispute may lack a quorum of intact stores before the injected damage is undone. */
 const BLOCKED_MS_MAX = 5_000;
 const REPLICAS_FOR_REBUILD = 3;
 
@@ -89,9 +89,9 @@ export class DivergenceRepairer {
     const plan = isMismatch(this.#verdictOf(group)) ? this.#plan(group) : undefined;
     if (plan === undefined) return;
     const { target, trusted, mustNameSource } = plan;
-    if (this.#verdictOf(group).isDisputed) this.#leaveDamagedNodesWithoutReplica(group);
+    if (this.#verdictOf(group).isDisputed) this.#moveOffNodesThatMissedSplit(group);
     if (target === undefined) return;
-    if (group.group !== META_GROUP && this.#isNeeded(group, target)) this.#moveShard(group, trusted);
+    if (group.group !== META_GROUP && this.#quorumNeeds(group, target)) this.#moveShard(group, trusted);
     else if (mustNameSource && group.leader !== trusted) this.#makeLeader(trusted);
     else this.#startRebuild(group, target, mustNameSource ? trusted.node.id : undefined);
   }
@@ -113,7 +113,10 @@ export class DivergenceRepairer {
     return { target, trusted, mustNameSource: isDisputed || unmarked.length === 1 };
   }
 
-  /** Adds replicas. Other nodes may be unable to take one, so after the faults only the trusted replica is kept. */
+  /**
+   * Moves a shard so that its quorum does not need the replica to rebuild. During the faults it gains replicas. Other
+   * nodes may be unable to take one, so afterwards it keeps only the trusted replica.
+   */
   #moveShard(group: GroupChecker, trusted: TrackedReplica): void {
     const { sim, prng, placementChanger } = this.#deps;
     const current = this.#membersOf(group).map(({ node }) => node.id);
@@ -125,7 +128,7 @@ export class DivergenceRepairer {
   }
 
   /** A damaged node that has missed the split cannot be rebuilt in this shard, and cannot end its dispute. */
-  #leaveDamagedNodesWithoutReplica(group: GroupChecker): void {
+  #moveOffNodesThatMissedSplit(group: GroupChecker): void {
     const { copies, placementChanger } = this.#deps;
     const nodes = this.#membersOf(group).map(({ node }) => node.id);
     if (
@@ -235,11 +238,13 @@ export class DivergenceRepairer {
   #isBeyondRepair(group: GroupChecker): boolean {
     const { diverged, isDisputed } = this.#verdictOf(group);
     const suspects = this.#membersOf(group).filter(({ id }) => isDisputed || diverged.includes(id));
-    return group.group === META_GROUP && suspects.length > 0 && suspects.every((each) => this.#isNeeded(group, each));
+    return (
+      group.group === META_GROUP && suspects.length > 0 && suspects.every((each) => this.#quorumNeeds(group, each))
+    );
   }
 
-  /** Returns whether the group has no quorum without this member, which a rebuild requires. */
-  #isNeeded(group: GroupChecker, member: TrackedReplica): boolean {
+  /** A replica can be rebuilt only if the others are a quorum. */
+  #quorumNeeds(group: GroupChecker, member: TrackedReplica): boolean {
     const others = this.#membersOf(group).flatMap((other) => (other === member ? [] : other.id));
     const conf = group.leader?.runningReplica?.latestConf;
     return conf !== undefined && conf.voteResult((id) => others.includes(id)) !== 'won';

@@ -26,8 +26,9 @@ export interface RollingUpgraderDeps {
   readonly trace: (text: string) => void;
 }
 
-const hasNewLevel = ({ multiRaft }: SimulatedNode): boolean => multiRaft?.metaReplica.level.number === NEW_LEVEL;
-const isAtNewLevel = ({ multiRaft }: SimulatedNode): boolean => multiRaft?.membership.conf.level.number === NEW_LEVEL;
+const hasLoggedNewLevel = ({ multiRaft }: SimulatedNode): boolean => multiRaft?.metaReplica.level.number === NEW_LEVEL;
+const hasCommittedNewLevel = ({ multiRaft }: SimulatedNode): boolean =>
+  multiRaft?.membership.conf.level.number === NEW_LEVEL;
 const needsRestart = ({ build, runningBuild }: SimulatedNode): boolean =>
   runningBuild !== undefined && runningBuild !== build;
 
@@ -111,8 +112,8 @@ export class RollingUpgrader {
 
   /** Called after each event of a node, because a crash could hide that its log has the new level. */
   observe(node: SimulatedNode): void {
-    if (this.#stage === 'mixed' && hasNewLevel(node)) this.#stage = 'raising';
-    if (this.#stage !== 'raising' || !isAtNewLevel(node)) return;
+    if (this.#stage === 'mixed' && hasLoggedNewLevel(node)) this.#stage = 'raising';
+    if (this.#stage !== 'raising' || !hasCommittedNewLevel(node)) return;
     this.#stage = 'raised';
     this.#deps.sim.report({ event: 'feature-level-raised', isHealed: this.#deps.sim.isHealed });
   }
@@ -140,7 +141,8 @@ export class RollingUpgrader {
     await stepper.runUntil('the feature level to rise', () => {
       const members = this.#memberIds?.map((id) => sim.faultBudget.intactNodes.find((node) => node.id === id));
       return (
-        members !== undefined && (members.includes(undefined) || members.every((node) => node && isAtNewLevel(node)))
+        members !== undefined &&
+        (members.includes(undefined) || members.every((node) => node && hasCommittedNewLevel(node)))
       );
     });
   }

@@ -1,8 +1,8 @@
 // Copies the data directories of an operation's nodes, and later restores a copy during or after an operation.
 //
 // A node is promised to detect a rollback only if it first reaches a peer that knows a newer state
-// (docs/explanation/limitations.md). A copy is therefore restored only while each running peer does. If a peer that
-// does not starts before the rollback is detected, the node's machine is lost instead.
+// (docs/explanation/limitations.md). A copy is therefore restored only while each running peer knows one. If a peer
+// without that knowledge starts before the rollback is detected, the node is stopped for good instead.
 import type { Prng } from '../../../ts/simulation/prng.js';
 import type { SimulationContext } from '../faults/context.js';
 import type { SimulatedNode } from '../node.js';
@@ -46,12 +46,12 @@ export class Rollbacks {
     const { sim, prng, trace } = this.#deps;
     if (!node.running || !node.hasBeenMember || node.hasCopy || sim.faultBudget.isLost(node)) return false;
     if (sim.nodes.filter(({ hasCopy }) => hasCopy).length >= COPIES_MAX) return false;
-    // After one more restart, a copy of a running node differs little from one of a stopped node.
-    const isRunning = prng.chance(0.75);
-    if (isRunning) sim.killAndRestart(node, 'power', /* restartAfterMs */ 0);
+    // An open disk cannot be copied, so a copy that is taken just after a restart stands in for a live snapshot.
+    const isLiveSnapshot = prng.chance(0.75);
+    if (isLiveSnapshot) sim.killAndRestart(node, 'power', /* restartAfterMs */ 0);
     else sim.killAndRestart(node, prng.pick(['power', 'process']), prng.exponential(DOWN_MS));
-    sim.enqueueTask(async () => (isRunning ? node.copyDirectoryAfterStart() : node.copyDirectory()));
-    trace(`the data directory of the ${isRunning ? 'running' : 'stopped'} node ${node.id} is copied`);
+    sim.enqueueTask(async () => (isLiveSnapshot ? node.copyDirectoryAfterStart() : node.copyDirectory()));
+    trace(`the data directory of the ${isLiveSnapshot ? 'running' : 'stopped'} node ${node.id} is copied`);
     this.#restorableAt.set(node, sim.now() + prng.pick(COPY_AGES_MS));
     this.#scheduleRestore(node);
     return true;
