@@ -192,22 +192,29 @@ describe('snapshot transfer', () => {
       assert.deepEqual([harness.chunksSentTo(2)[0] === 0, harness.traffic.sent], [outcome !== 'resumes', 1]);
     });
 
-  test('transfers that connected members no longer request do not keep another from starting', () => {
-    const harness = new SnapshotHarness(stateOf(40), { snapshotStreamsMax: 1 }, [2, 3, 4]);
-    for (const member of [2, 3]) {
-      // Keeps the earlier transfer from resuming.
-      if (member === 3) harness.disconnected.add(2);
-      harness.requestedIndex = 1;
-      harness.sender.enqueue(member);
-      harness.run(19);
-      harness.requestedIndex = undefined;
+  for (const [members, hasRequested, areConnected] of [
+    ['no longer request them', true, true],
+    ['requested them and are down', true, false],
+    ['need them and are down', false, false],
+  ] as const)
+    test(`interrupted transfers do not keep another from starting, if their members ${members}`, () => {
+      const harness = new SnapshotHarness(stateOf(40), { snapshotStreamsMax: 1 }, [2, 3, 4]);
+      for (const member of [2, 3]) {
+        if (hasRequested) {
+          harness.requestedIndex = 1;
+          harness.sender.enqueue(member);
+        } else harness.requestSnapshotFor(member);
+        harness.run(19);
+        harness.requestedIndex = undefined;
+        harness.disconnected.add(member);
+        harness.sender.onDisconnected(member);
+        harness.run();
+      }
+      if (areConnected) harness.disconnected.clear();
+      harness.requestSnapshotFor(4);
       harness.run();
-    }
-    harness.disconnected.clear();
-    harness.requestSnapshotFor(4);
-    harness.run();
-    assert.deepEqual(harness.completedFollowers, [4]);
-  });
+      assert.deepEqual(harness.completedFollowers, [4]);
+    });
 
   test('a transfer that a removed replica had requested does not delay one to its successor on the same node', () => {
     const harness = new SnapshotHarness(stateOf(40));

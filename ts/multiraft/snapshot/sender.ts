@@ -279,20 +279,24 @@ export class SnapshotSender {
     }
   }
 
-  /**
-   * A member's request lapses during a short outage, so its transfer waits to resume until the progress timeout. But a
-   * connected member may have got its state elsewhere, so its transfer ends if no other one could start.
-   */
+  /** A member's request lapses during a short outage, so its transfer waits to resume until the progress timeout. */
   #onUnwanted(transfer: Transfer): void {
-    const { to, phase, wasRequested, lastProgressAt } = transfer;
+    const { phase, wasRequested, lastProgressAt } = transfer;
     const isResumable = wasRequested && 'snapshot' in phase && phase.kind !== 'delivered';
-    const blocksOthers = this.#isConnected(to) && this.#options.snapshotTraffic.interrupted >= this.#viewsMax;
-    if (isResumable && !blocksOthers && this.#isRecent(lastProgressAt)) this.#interrupt(transfer);
+    if (isResumable && !this.#areAllViewsInterrupted && this.#isRecent(lastProgressAt)) this.#interrupt(transfer);
     else this.#end(transfer);
   }
 
   get #viewsMax(): number {
     return VIEWS_PER_STREAM_MAX * this.#options.limits.snapshotStreamsMax;
+  }
+
+  /**
+   * No transfer can start then, not even one that a quorum needs. The interrupted ones may never resume, because their
+   * members may be down or may have got their state elsewhere, so one of them gives up its view.
+   */
+  get #areAllViewsInterrupted(): boolean {
+    return this.#options.snapshotTraffic.interrupted >= this.#viewsMax;
   }
 
   #isRecent(time: number): boolean {
@@ -363,6 +367,7 @@ export class SnapshotSender {
     const indexMin = Math.max(raft.forcedSnapshotIndex(to), requestedIndex(to) ?? 0);
     if (snapshot.announcement.index < indexMin) this.#restart(transfer);
     else if (this.#mayOffer(to)) this.#offer(transfer, snapshot);
+    else if (this.#areAllViewsInterrupted) this.#setPhase(transfer, { kind: 'queued' });
   }
 
   #restart(transfer: Transfer): void {
