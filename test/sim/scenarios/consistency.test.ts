@@ -295,6 +295,25 @@ test('a rebuild from a trusted node fails when that node is down, and does not r
   assert.deepEqual(await check(harness), ['1 disputed']);
 });
 
+test('the trusted node keeps the leadership during a rebuild, although the placement prefers another leader', async () => {
+  await using harness = await open(7123, { splits: '5' });
+  const { cluster, sim } = harness;
+  const shard = shardOf(harness, '7');
+  await harness.runUntilDone(harness.textKv.put('8', 'b'));
+  await harness.runUntilDone(cluster.lead(1, { shard }));
+  await harness.runFor(200);
+  alter(harness, 2, '7');
+  alter(harness, 3, '8');
+  sim.node(2).diskSlowdown = 100;
+  const { term } = replicaOf(harness, 1, shard);
+  const rebuilding = cluster.rebuild(shard, 2, { from: 1 });
+  const isStored = () => replicaOf(harness, 1, shard).conf.members.get(2)?.rebuild !== undefined;
+  await harness.runUntil(isStored, 'the stored request');
+  cluster.lead(3, { shard }).catch(() => undefined);
+  assert.equal(summarize((await harness.runUntilDone(rebuilding)).check), `${shard} diverged 3`);
+  assert.equal(replicaOf(harness, 1, shard).term, term);
+});
+
 test('a rebuild copies the data of the trusted node, although another node has taken over the leadership', async () => {
   await using harness = await open(7119);
   const { sim, cluster } = harness;

@@ -2,6 +2,7 @@ import { fromLatin1, toLatin1 } from '../../base/bytes.js';
 import type { ShardMapView } from '../../placement/shard-map-cache.js';
 import type { ControlMessage } from '../../proto/control-messages.js';
 import { META_GROUP } from '../../proto/frame.js';
+import { nodeOf } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { KvStateMachine } from '../../storage/index.js';
 import type { PlacementChange } from '../membership/changes.js';
@@ -52,8 +53,12 @@ export class PlacementCommandHandler {
   #transferLeadership(replica: Replica, node: number): boolean {
     const transferee = replicaOnNode(replica.conf, node);
     if (transferee === 0) return false;
-    // A follower that is recovering from a snapshot would start over under another leader.
-    if (!replica.hasRecoveringFollower) replica.transferLeadership(transferee);
+    // A follower that is recovering from a snapshot would start over under another leader. So would a rebuild that trusts
+    // this node, after the other leader has handed the leadership back.
+    const isTrusted = [...replica.conf.members.values()].some(
+      ({ rebuild }) => rebuild?.from === nodeOf(replica.replicaId),
+    );
+    if (!replica.hasRecoveringFollower && !isTrusted) replica.transferLeadership(transferee);
     return true;
   }
 
