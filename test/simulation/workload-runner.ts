@@ -49,6 +49,8 @@ const RETRY_MS = 50;
  * to check.
  */
 const BACKOFF_FACTOR = 5;
+/** Far below the liveness timeout, within which some call must succeed. */
+const PAUSE_MS_MAX = 10_000;
 /**
  * Once the run has this many writes with unknown outcome, a caller whose last call failed sends only reads, until a
  * read succeeds.
@@ -157,7 +159,8 @@ export class WorkloadRunner {
   #scheduleNextCall(client: WorkloadClient, caller: number, state: CallerState, succeeded = true): void {
     const { options, workload, prng } = this.#deps;
     // `thinkMs` is the mean pause between a caller's calls.
-    client.clock.after(prng.exponential(options.thinkMs * (succeeded ? 1 : BACKOFF_FACTOR)), () => {
+    const pauseMs = prng.exponential(options.thinkMs * (succeeded ? 1 : BACKOFF_FACTOR));
+    client.clock.after(Math.min(pauseMs, PAUSE_MS_MAX), () => {
       if (this.stopped) return;
       if (!client.ready) {
         this.#scheduleNextCall(client, caller, state);
