@@ -5,10 +5,14 @@ import { Availability, type AvailabilityDeps } from '../availability.js';
 import type { GroupChecker } from '../group-checker.js';
 import type { SimulatedNode } from '../node.js';
 
+/** As in ts/placement/move-scheduler.ts. */
+const CONCURRENT_MOVES_MAX = 2;
+
 /**
- * Returns the shards that still have a replica on a `dead` node, except those with an accepted cause to be unavailable.
- * Returns none if the meta group has such a cause, if fewer than `replicaCount` nodes may receive replicas, or if a move
- * waits for an unavailable shard. Returns the meta group while it has yet to elect a leader.
+ * Returns the shards that still have a replica on a `dead` node, except those that have an `UnavailabilityCause` or wait
+ * for a shard with one. Returns none if the meta group has such a cause, if fewer than `replicaCount` nodes may receive
+ * replicas, or if the waiting moves can use up the limit on concurrent moves. Returns the meta group while it has yet to
+ * elect a leader.
  */
 export function groupsAwaitingReplacement(
   deps: AvailabilityDeps,
@@ -23,20 +27,27 @@ export function groupsAwaitingReplacement(
   if (leader === undefined) return [META_GROUP];
   if (deps.nodes.filter((node) => mayReceiveReplicas(node, leader)).length < replicaCount) return [];
   const shards = groups.filter((shard) => shard.group !== META_GROUP && !unavailable.includes(shard));
-  // Only a few shards move at a time, so such a move can hold back the others too.
-  const isHeldBack = (shard: GroupChecker): boolean =>
-    copies.membersOf(shard).some((node) => unavailable.some((other) => cannotReceive(node, shard, other)));
-  if (shards.some(isHeldBack)) return [];
+  const waitsFor = (shard: GroupChecker, other: GroupChecker): boolean =>
+    isPendingChild(other, shard) || copies.membersOf(shard).some((node) => lacksStateUntil(node, shard, other));
+  const waiting = shards.filter((shard) => unavailable.some((other) => waitsFor(shard, other)));
+  // The controller takes a shard with a leader for one that can move.
+  const stalled = unavailable.filter((shard) => shard.leader !== undefined);
+  if (waiting.length + stalled.length >= CONCURRENT_MOVES_MAX) return [];
   return shards
-    .filter((shard) => copies.membersOf(shard).some((node) => dead.includes(node)))
+    .filter((shard) => !waiting.includes(shard) && copies.membersOf(shard).some((node) => dead.includes(node)))
     .map(({ group }) => group);
+}
+
+/** A shard keeps its members until each of its children has committed an entry (ts/multiraft/shards/splits.ts). */
+function isPendingChild({ origin, committed }: GroupChecker, parent: GroupChecker): boolean {
+  return origin?.parent === parent.group && committed.length === origin.index;
 }
 
 /**
  * Returns whether the node has no state of `shard`, and gets none before the shard `unavailable` returns. Either its
  * rebuild needs that shard, or its replica of that shard may still apply a split (docs/internals/replica-safety.md).
  */
-function cannotReceive(node: SimulatedNode, shard: GroupChecker, unavailable: GroupChecker): boolean {
+function lacksStateUntil(node: SimulatedNode, shard: GroupChecker, unavailable: GroupChecker): boolean {
   const appliedIndexOf = ({ group }: GroupChecker) => node.multiRaft?.find(group)?.appliedIndex;
   const applied = appliedIndexOf(unavailable);
   if (applied === undefined || (appliedIndexOf(shard) ?? 0) > 0) return false;
