@@ -84,7 +84,7 @@ import { ReadinessCheck } from './readiness-check.js';
 import { RedisWorkload } from './redis-workload.js';
 import type { RunOptions } from './run-options.js';
 import { ShardCopies } from './shard-copies.js';
-import { runRealTurn, TimeStepper } from './time-stepper.js';
+import { RecoveryNotPromised, runRealTurn, TimeStepper } from './time-stepper.js';
 import { Workload, type WorkloadRequest } from './workload.js';
 import { WorkloadRunner } from './workload-runner.js';
 
@@ -245,7 +245,6 @@ export class Simulation implements SimulationContext {
     this.#repairer = new DivergenceRepairer({
       ...divergenceDeps,
       placementChanger: this.#placementChanger,
-      withdrawDamage: (node) => this.#withdrawDamage(node),
       prng: new Prng(options.seed, 'repairs'),
     });
     this.#alteredData = new AlteredData(divergenceDeps);
@@ -514,7 +513,7 @@ export class Simulation implements SimulationContext {
     const { time } = this.cluster;
     let violation: Error | null = null;
     try {
-      await this.#runPhases();
+      await this.#runPhases().catch((error) => this.#endEarly(error));
     } catch (error) {
       violation = this.checker.violation ?? (error instanceof Error ? error : new Error(String(error)));
       this.trace.log(`${violation.message}\n${this.cluster.describe()}`);
@@ -552,6 +551,14 @@ export class Simulation implements SimulationContext {
     countLoggedCommands(this.#crossShardCounts, appliedCommands);
     for (const { batch } of appliedCommands) this.checker.onBatchApplied(batch);
     this.#histories.push({ history, isSharded, resolved: this.#outcomeResolver.resolve(history, this.checker.groups) });
+  }
+
+  /** If no recovery is promised, skips the remaining checks of liveness, but none of safety. Rethrows other errors. */
+  #endEarly(error: unknown): void {
+    if (!(error instanceof RecoveryNotPromised)) throw error;
+    this.trace.recordEvent(`the run ends without a recovery: ${error.message}`);
+    this.report({ event: 'recovery-not-promised' });
+    this.checker.runDeepChecks(this.nodes.filter(({ running }) => running));
   }
 
   async #runPhases(): Promise<void> {

@@ -14,16 +14,15 @@ import type { GroupChecker } from '../group-checker.js';
 import type { InvariantChecker } from '../invariant-checker.js';
 import { sendFrame, sendMembershipRequest } from '../members/admin-requests.js';
 import type { PlacementChanger } from '../members/placement-changer.js';
-import type { SimulatedNode } from '../node.js';
 import type { ActivePhase } from '../overlaps/phases.js';
 import type { ShardCopies } from '../shard-copies.js';
-import type { TimeStepper } from '../time-stepper.js';
+import { RecoveryNotPromised, type TimeStepper } from '../time-stepper.js';
 import type { TrackedReplica } from '../tracked-replica.js';
 
 /** The mean time until the administrator notices a verdict, and the interval at which a rebuild is polled. */
 const NOTICE_MS = 1_000;
 const POLL_MS = 200;
-/** How long a dispute may lack a quorum of intact stores before the injected damage is undone. */
+/** How long a dispute may lack a quorum of intact stores before the run ends. */
 const BLOCKED_MS_MAX = 5_000;
 const REPLICAS_FOR_REBUILD = 3;
 
@@ -43,7 +42,6 @@ export interface DivergenceRepairerDeps {
   readonly checker: () => InvariantChecker;
   readonly copies: ShardCopies;
   readonly placementChanger: PlacementChanger;
-  readonly withdrawDamage: (node: SimulatedNode) => void;
   readonly trace: (text: string) => void;
 }
 
@@ -68,7 +66,7 @@ export class DivergenceRepairer {
     if (this.#isStopped || !sim.options.overlaps.includes('divergence')) return;
     for (const group of checker().groups) {
       this.#repair(group);
-      this.#withdrawDamageIfBlocked(group);
+      this.#endRunIfBlocked(group);
     }
     sim.schedule(prng.exponential(NOTICE_MS), () => this.start());
   }
@@ -170,19 +168,20 @@ export class DivergenceRepairer {
   }
 
   /**
-   * During a dispute, a damaged store is replaced only after the group and the meta group have committed the
-   * administrator's choice. Damaged voters may stop taking entries, so that is not promised unless the others are a
-   * quorum.
+   * A dispute ends only after the group and the meta group have committed the administrator's choice. That is not
+   * promised while their replicas that have not failed are no quorum (docs/explanation/consistency.md).
    */
-  #withdrawDamageIfBlocked(group: GroupChecker): void {
-    const { sim, checker, copies, withdrawDamage } = this.#deps;
+  #endRunIfBlocked(group: GroupChecker): void {
+    const { sim, checker } = this.#deps;
     const since = this.#blockedSince.get(group) ?? sim.now();
     this.#blockedSince.delete(group);
     if (!sim.isHealed || !this.#verdictOf(group).isDisputed) return;
     const needed = checker().groups.filter((each) => each === group || each.group === META_GROUP);
     if (needed.every((each) => this.#hasIntactQuorum(each))) return;
-    if (sim.now() - since < BLOCKED_MS_MAX) this.#blockedSince.set(group, since);
-    else for (const node of copies.membersOf(group)) if (node.storeCondition.isDamageKnown) withdrawDamage(node);
+    this.#blockedSince.set(group, since);
+    if (this.#isStopped || sim.now() - since < BLOCKED_MS_MAX) return;
+    this.#isStopped = true;
+    sim.enqueueTask(() => Promise.reject(new RecoveryNotPromised(`group ${group.group} is disputed`)));
   }
 
   #hasIntactQuorum(group: GroupChecker): boolean {
