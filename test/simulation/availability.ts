@@ -81,13 +81,23 @@ export class Availability {
 
   #causeInOtherGroup(group: GroupChecker): UnavailabilityCause | undefined {
     const { nodes, groups } = this.#deps;
-    const cannotRebuild = ({ storeCondition, tracker }: SimulatedNode): boolean =>
-      storeCondition.phase === 'confirming' &&
-      groups.some((other) => tracker.find(other.group) !== undefined && this.#ownCause(other) !== undefined);
+    const cannotRebuild = (node: SimulatedNode): boolean =>
+      node.storeCondition.phase === 'confirming' &&
+      groups.some((other) => this.#storesKeysOf(other, node) && this.#ownCause(other) !== undefined);
     const others = nodes.filter((node) => !cannotRebuild(node));
     if (!this.#hasQuorum(group, others)) return 'rebuild-waits-for-other-group';
     const informed = others.filter((node) => !this.#waitsForParent(group, node));
     return this.#hasQuorum(group, informed) ? this.#causeInNewShard(group, informed) : 'split-waits-for-parent';
+  }
+
+  /** A node that has yet to apply a split has the keys of the new shard within its replica of the parent. */
+  #storesKeysOf(group: GroupChecker, node: SimulatedNode): boolean {
+    if (node.tracker.find(group.group) !== undefined) return true;
+    const parent = this.#parentOf(group);
+    if (parent === undefined || group.origin === null) return false;
+    const replica = node.multiRaft?.find(parent.group);
+    if (replica === undefined) return node.tracker.find(parent.group) === undefined && this.#storesKeysOf(parent, node);
+    return replica.appliedIndex > 0 && replica.appliedIndex < group.origin.index;
   }
 
   /** The cases that docs/internals/replica-safety.md lists for a new shard. They last only while a member is down. */
