@@ -6,6 +6,7 @@
 //
 // The cluster cannot act on damage that no node has noticed, and an ordinary move does not scrub its target. If it
 // relies on a store whose damage was unknown when the change began, the simulator withdraws that damage instead.
+// So it does if the last copy was within a parent's state, which a snapshot replaces (docs/internals/replica-safety.md).
 
 import type { GroupConf } from '../../ts/proto/group-conf.js';
 import { nodeOf } from '../../ts/proto/replica-ids.js';
@@ -102,8 +103,10 @@ export class ShardCopies {
     if (state === undefined) return;
     // A restart forgets damage that reading the store does not reveal.
     state.knownDamaged = state.knownDamaged.filter(({ storeCondition }) => storeCondition.isDamageKnown);
-    if (this.intactHoldersOf(group).length > 0) {
-      if (!mayBeChanging(group))
+    const holders = this.intactHoldersOf(group);
+    if (holders.length > 0) {
+      const hasOwnReplica = holders.some(({ tracker }) => tracker.find(group.group) !== undefined);
+      if (hasOwnReplica && !mayBeChanging(group))
         state.knownDamaged = this.membersOf(group).filter(({ storeCondition }) => storeCondition.isDamageKnown);
       return;
     }
