@@ -263,6 +263,14 @@ describe('snapshot transfer', () => {
     for (const [event, expected] of EVENTS) assert.equal(isRecoveringAfter(event), expected, `${event}`);
   });
 
+  test('a follower whose damaged store refuses the snapshot does not count as recovering', () => {
+    const harness = new SnapshotHarness(stateOf(6));
+    harness.requestSnapshotFor(2);
+    (harness.followerStreams.get(2) ?? assert.fail()).nextError = new EraftError('ERAFT_DATA_DAMAGED', 'injected');
+    harness.run();
+    assert.deepEqual([harness.failedFollowers, harness.sender.hasRecoveringFollower], [[2], false]);
+  });
+
   test('dropped frames are resent after a timeout', () => {
     const harness = new SnapshotHarness(stateOf(6));
     harness.requestSnapshotFor(2);

@@ -239,8 +239,8 @@ export class SnapshotSender {
     }
     const bytesPerMs = transfer.phase.kind === 'offered' ? REFUSED_BYTES_PER_MS : ABORTED_BYTES_PER_MS;
     this.#fail(transfer, `${code}: ${reason}`);
+    if (code === 'ERAFT_DISK_FULL' || code === 'ERAFT_DATA_DAMAGED') this.logRetention.release(to);
     if (code !== 'ERAFT_DISK_FULL') return;
-    this.logRetention.release(to);
     const delayMs = Math.min(snapshot.announcement.bytes / bytesPerMs, PROGRESS_TIMEOUT_MS);
     if (delayMs > RETRY_MS)
       this.#retries.set(to, { at: clock.now() + delayMs, roomBytes: ROOM_GROWTH_FACTOR * roomBytesOf(nodeOf(to)) });
