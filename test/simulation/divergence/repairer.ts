@@ -25,6 +25,7 @@ const POLL_MS = 200;
 /** How long a dispute may lack a quorum of intact stores before the run ends. */
 const BLOCKED_MS_MAX = 5_000;
 const REPLICAS_FOR_REBUILD = 3;
+const LEAD_ATTEMPTS_MAX = 5;
 
 type RebuildRequest = Extract<ConsistencyRequest, { type: 'rebuild' }>;
 
@@ -54,6 +55,8 @@ export class DivergenceRepairer {
   readonly #rebuilding = new Set<TrackedReplica>();
   /** The time since which each disputed group has lacked a quorum of intact stores, after the faults have ended. */
   readonly #blockedSince = new Map<GroupChecker, number>();
+  /** How often each replica was asked to lead after the faults had ended. */
+  readonly #leadAttempts = new Map<TrackedReplica, number>();
   #lastRequestId = 0;
   #isStopped = false;
 
@@ -89,8 +92,10 @@ export class DivergenceRepairer {
     const { target, trusted, mustNameSource } = plan;
     if (this.#verdictOf(group).isDisputed) this.#moveOffNodesThatMissedSplit(group);
     if (target === undefined) return;
-    if (group.group !== META_GROUP && this.#quorumNeeds(group, target)) this.#moveShard(group, trusted);
-    else if (mustNameSource && group.leader !== trusted) this.#makeLeader(trusted);
+    const needsLeader = mustNameSource && group.leader !== trusted;
+    const isStuck = this.#quorumNeeds(group, target) || (needsLeader && this.#hasFailedToLead(trusted));
+    if (group.group !== META_GROUP && isStuck) this.#moveShard(group, trusted);
+    else if (needsLeader) this.#makeLeader(trusted);
     else this.#startRebuild(group, target, mustNameSource ? trusted.node.id : undefined);
   }
 
@@ -134,6 +139,14 @@ export class DivergenceRepairer {
       group.group !== META_GROUP
     )
       placementChanger.request({ type: 'move', shard: group.group, nodes, force: true });
+  }
+
+  /** Counts an attempt. A node whose disk has recently failed is given no leadership for longer than a run lasts. */
+  #hasFailedToLead(trusted: TrackedReplica): boolean {
+    if (!this.#deps.sim.isHealed) return false;
+    const attempts = (this.#leadAttempts.get(trusted) ?? 0) + 1;
+    this.#leadAttempts.set(trusted, attempts);
+    return attempts > LEAD_ATTEMPTS_MAX;
   }
 
   #makeLeader({ group, node }: TrackedReplica): void {
