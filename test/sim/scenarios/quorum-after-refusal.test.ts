@@ -347,6 +347,19 @@ for (const [leaderStore, leaderDamage] of Object.entries(STORES))
         assert.equal((await harness.runUntilDone(harness.textKv.increment('2'))).value, 6);
       });
 
+test('the last intact voter gets its entries from a follower, although the leader has forced a snapshot on it', async () => {
+  await using harness = await open(7922, { options: SHORT_TRAILING_LOG });
+  await harness.crash(3);
+  await leaveOnlyNode3Intact(harness, KEY_2, 'manifest');
+  const leader = replicaOf(harness, 1);
+  const held = dropEntries(harness, 3);
+  await elect(harness, 1, META_GROUP);
+  await harness.runUntil(() => leader.forceSnapshot(3), 'the forced snapshot');
+  leader.cancelForcedSnapshot(3);
+  held.restore();
+  await harness.runUntil(() => areRebuilt(harness, [1, 2]), 'the rebuilds', REPAIR_TIMEOUT_MS);
+});
+
 test('a damaged leader stays if the longer log of a damaged follower also lacks the entries of the intact voter', async () => {
   await using harness = await open(7923, { options: SHORT_TRAILING_LOG });
   await harness.crash(3);

@@ -199,9 +199,12 @@ export class ReplicaDamage {
     if (this.#node.clock.now() < this.#nextHandoverAt) return false;
     const intact = this.#intactFollowers;
     if (intact.some(({ id, state }) => raft.conf.voters.includes(id) && state !== 'snapshot')) return false;
-    // `match` stays zero for a follower that has only rejected appends, but `next` shows where its log ends.
+    // `match` stays zero for a follower that has only rejected appends, but `next` shows where its log ends. After a
+    // forced snapshot it is the reverse, because no append was sent that could have corrected `next`.
     const isOnlyInMembersLog = (index: number) => notice.firstIndex <= index && index < raft.firstIndex;
-    return intact.some(({ id, next }) => isOnlyInMembersLog(next) && cannotSendSnapshotTo(id));
+    const needsMembersLog = ({ match, next }: ProgressStatus) =>
+      isOnlyInMembersLog(next) || (match > 0 && isOnlyInMembersLog(match + 1));
+    return intact.some((follower) => needsMembersLog(follower) && cannotSendSnapshotTo(follower.id));
   }
 
   /** On a damaged or diverged leader, the progress of the intact voters and learners that are able to take entries. */
