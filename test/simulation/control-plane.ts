@@ -39,6 +39,8 @@ function withBaseOptions(options: RunOptions): RunOptions {
     // The logs stay short. Without these limits, they would never be compacted, and few replicas would need a snapshot.
     ...(prng.chance(0.7) && { segmentBytes: 64 * KiB, maxLogBytes: 1, trailingLogBytes: 1 }),
     snapshotStreamsMax: prng.pick([1, 2]),
+    // Fewer operations complete if each takes long, so only some runs have delays that outlast timeouts.
+    bulkDelayMs: prng.pick([50, 100, 100, 100, 250, 250, 500, 1_000]),
     safetyMs: prng.pick([12_000, 16_000]),
     firstFaultMs: 2_000,
     // In most runs, a minority stays down for the check of availability, and returns after it.
