@@ -56,7 +56,12 @@ class FakeReplica {
   };
   /** `target` is the index up to which the replica has been told to apply entries. */
   readonly applier = { applied: 0, target: 0 };
-  readonly runningReplica = { inspect: () => this, conf: {}, damage: { state: { kind: 'intact' } } };
+  readonly runningReplica = {
+    inspect: () => this,
+    conf: {},
+    level: { number: 1 },
+    damage: { state: { kind: 'intact' } },
+  };
   readonly multiRaft = { membership: { clusterId: '' } };
   readonly node = {
     id: 0,
