@@ -109,7 +109,7 @@ export class MoveScheduler {
       groupsWithLeader.has(group) && nowMs - move.startedAt < STALLED_MOVE_MS && allHealthy(move.to);
     const initialRoom = new Map(nodes.map(({ id, roomBytes }) => [id, roomBytes]));
     for (const [group, to] of placements) {
-      // A move to a damaged node counts toward the limit only when another such move is about to start.
+      // A move that waits for a damaged node counts toward the limit only when another such move is about to start.
       const isWaiting = this.#waitsForDamagedNode(group, to, shards);
       const progressing = [...this.#activeMoves].filter(
         ([other, move]) =>
@@ -125,9 +125,14 @@ export class MoveScheduler {
     }
   }
 
-  /** A damaged store takes no snapshot until it is discarded, which may in turn wait for another shard to move. */
+  /**
+   * A damaged node takes no new replica, and completes no new quorum, until its store is rebuilt. That may in turn wait
+   * for another shard to move.
+   */
   #waitsForDamagedNode(group: number, to: readonly number[], shards: readonly ShardDescriptor[]): boolean {
-    return to.some((id) => this.#isDamaged(id) && !shards.find((each) => each.group === group)?.nodes.includes(id));
+    const damaged = to.filter((id) => this.#isDamaged(id));
+    const isNew = (id: number): boolean => !shards.find((each) => each.group === group)?.nodes.includes(id);
+    return 2 * damaged.length >= to.length || damaged.some(isNew);
   }
 
   /**

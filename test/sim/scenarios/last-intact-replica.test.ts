@@ -110,6 +110,21 @@ for (const [name, [splits, shrink]] of Object.entries(SHRINKS))
     assert.equal(await get(harness, '2'), '5');
   });
 
+test('a move waits for the rebuild of a node that its new quorum needs, and the shard stays writable', async () => {
+  await using harness = await open(7930, { splits: '5' });
+  const failures = [1, 2].map((id) => failSnapshots(harness, id));
+  damageAndRead(harness, 3);
+  await harness.runUntil(() => discardsOf(harness, 3) === 1, 'the discard', REPAIR_TIMEOUT_MS);
+  const drops = dropEntries(harness, 3, SHARD); // as it does once its backlog is full
+  const moving = harness.cluster.move(SHARD, [1, 3], FORCE);
+  await harness.runFor(LONG_WAIT_MS);
+  await harness.runUntilDone(harness.textKv.put('2', '6'));
+  for (const each of [drops, ...failures]) each.restore();
+  await harness.runUntilDone(moving);
+  await harness.runUntil(() => !hasData(harness, 2), 'the deletion of the old replica');
+  assert.equal(await get(harness, '2'), '6');
+});
+
 test('a learner that is down does not prevent the scrub of the only remaining voter', async () => {
   await using harness = await open(7916);
   await harness.crash(await harness.addNode());

@@ -13,6 +13,7 @@ import { DurableAsReported } from './durable-as-reported.js';
 import { ElectionSafety } from './election-safety.js';
 import { FeatureLevelSupported } from './feature-level-supported.js';
 import { IndexOrder } from './index-order.js';
+import { IntactQuorumIsKept } from './intact-quorum-is-kept.js';
 import { LeaderCompleteness } from './leader-completeness.js';
 import { LeaseHolderComplete } from './lease-holder-complete.js';
 import { LogLossIsFinal } from './log-loss-is-final.js';
@@ -63,6 +64,7 @@ export const GROUP_INVARIANTS: readonly ((context: GroupContext) => Invariant)[]
   (context) => new ReadIndexCurrent(context),
   (context) => new LeaseHolderComplete(context),
   (context) => new VoteMovesAreJustified(context),
+  (context) => new IntactQuorumIsKept(context),
 ];
 
 /** The invariants that span all groups, or concern whole nodes or clients. */

@@ -149,6 +149,9 @@ export class PlacementHandler {
     });
     if (full !== undefined)
       return `${TIMEOUT_PREFIX}: the disk of node ${full} is too full for shard ${shard}. Free some disk space, or choose another node`;
+    const damaged = nodes.find((id) => cluster.metaReplica.damage.affects(id));
+    if (damaged !== undefined)
+      return `${TIMEOUT_PREFIX}: the store of node ${damaged} is damaged. Run eraft doctor, or choose another node`;
     const obstacle = nodes.map((id) => ineligibilityReason(this.#deps, id)).find((reason) => reason !== undefined);
     return obstacle === undefined
       ? `${TIMEOUT_PREFIX}. Retry`

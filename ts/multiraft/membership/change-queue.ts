@@ -1,8 +1,8 @@
 import { EraftError } from '../../base/errors.js';
+import { formatIdList } from '../../base/format.js';
 import { META_GROUP } from '../../proto/frame.js';
 import { type GroupConf, isDiverged, isJoint, ROLE } from '../../proto/group-conf.js';
 import { nodeOf } from '../../proto/replica-ids.js';
-import type { ReplicaId } from '../../raft/messages.js';
 import {
   applyChange,
   assertKeepsUndivergedVoter,
@@ -86,7 +86,7 @@ export class MembershipChanges {
     if (toPropose !== null) return toPropose;
     if (!this.#promotesLearners || conf === this.#confWithoutLearners) return null;
     const afterPromotion = promoteLearners(conf, view);
-    if (afterPromotion !== conf) return afterPromotion;
+    if (afterPromotion !== conf && !losesIntactQuorum(conf, afterPromotion, view)) return afterPromotion;
     const afterJoins = completeJoins(conf, view);
     if (afterJoins !== conf) return afterJoins;
     if (membersWithRole(conf, ROLE.learner).length === 0) this.#confWithoutLearners = conf;
@@ -124,7 +124,7 @@ function tryChange(conf: GroupConf, { change, done }: PendingChange, view: Membe
     const wanted = applyChange(conf, change, view);
     if (wanted === null) return null;
     assertKeepsUndivergedVoter(wanted);
-    assertKeepsIntactReplica(conf, wanted, view);
+    assertNeedsNoDamagedMember(conf, wanted, view);
     if (wanted === conf) done(conf);
     return wanted;
   } catch (error) {
@@ -134,17 +134,32 @@ function tryChange(conf: GroupConf, { change, done }: PendingChange, view: Membe
   }
 }
 
-/** Tells the requester at once if `RemovalGuard` would hold the change back until a damaged member is rebuilt. */
-function assertKeepsIntactReplica(conf: GroupConf, next: GroupConf, view: MemberView): void {
-  if ([...conf.members.keys()].every((id) => next.members.has(id))) return;
-  const remaining = [...next.members.keys()];
-  const damaged = remaining.filter((id) => view.isDamaged?.(id));
-  const mayConfirm = (id: ReplicaId) => view.isConnected(id) && !damaged.includes(id) && !isDiverged(conf, id);
-  if (damaged.length === 0 || remaining.some(mayConfirm)) return;
+function assertNeedsNoDamagedMember(conf: GroupConf, next: GroupConf, view: MemberView): void {
+  const damaged = [...next.members.keys()].filter((id) => view.isDamaged?.(id));
+  if (damaged.length === 0 || !(losesIntactQuorum(conf, next, view) || leavesNoIntactCopy(conf, next, view))) return;
   throw new EraftError(
     'ERAFT_BAD_REQUEST',
-    `nothing was changed, because only damaged replicas would be available (node ${damaged.map(nodeOf).join(', ')}). Run eraft doctor, and let them be rebuilt first`,
+    `nothing was changed, because too few intact replicas would be available, with damaged data on ${formatIdList('node', damaged.map(nodeOf))}. Run eraft doctor, and wait for the rebuild`,
   );
+}
+
+/**
+ * Returns whether the connected voters with intact stores are a quorum now, but would not be in `next`. A damaged voter
+ * can stop taking entries before it is rebuilt, and its rebuild can depend on a commit, so the group could stay
+ * unavailable for good. A group that already lacks such a quorum may change, because that can be the way to regain it.
+ */
+function losesIntactQuorum(conf: GroupConf, next: GroupConf, view: MemberView): boolean {
+  const hasIntactQuorum = (of: GroupConf): boolean => {
+    const voters = membersWithRole(of, ROLE.voter);
+    return 2 * voters.filter((id) => view.isConnected(id) && !view.isDamaged?.(id)).length > voters.length;
+  };
+  return hasIntactQuorum(conf) && !hasIntactQuorum(next);
+}
+
+/** Returns whether `RemovalGuard` would hold the change back, because no remaining member can confirm its copy. */
+function leavesNoIntactCopy(conf: GroupConf, next: GroupConf, view: MemberView): boolean {
+  if ([...conf.members.keys()].every((id) => next.members.has(id))) return false;
+  return ![...next.members.keys()].some((id) => view.isConnected(id) && !view.isDamaged?.(id) && !isDiverged(conf, id));
 }
 
 /** Records that joining nodes have caught up, so that no later leader takes them for abandoned joins. */
