@@ -314,6 +314,22 @@ test('the trusted node keeps the leadership during a rebuild, although the place
   assert.equal(replicaOf(harness, 1, shard).term, term);
 });
 
+test('the trusted node gives up the leadership on request while the node to rebuild is down', async () => {
+  await using harness = await open(7124, { splits: '5' });
+  const { cluster } = harness;
+  const shard = shardOf(harness, '7');
+  await harness.runUntilDone(cluster.lead(1, { shard }));
+  alter(harness, 2, '7');
+  using reports = holdMessages(({ type }) => type === 'replicaTaskReport');
+  cluster.rebuild(shard, 2, { from: 1 }).catch(() => undefined);
+  await harness.runUntil(() => reports.count() > 0, 'the check before the rebuild');
+  await harness.crash(1, 2);
+  reports.release();
+  await harness.start(1);
+  for (const leader of [1, 3]) await harness.runUntilDone(cluster.lead(leader, { shard }));
+  assert.equal(replicaOf(harness, 3, shard).conf.members.get(2)?.rebuild?.from, 1);
+});
+
 test('a rebuild copies the data of the trusted node, although another node has taken over the leadership', async () => {
   await using harness = await open(7119);
   const { sim, cluster } = harness;

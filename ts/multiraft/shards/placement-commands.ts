@@ -5,6 +5,7 @@ import { META_GROUP } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { KvStateMachine } from '../../storage/index.js';
+import type { Network } from '../../transport/network.js';
 import type { PlacementChange } from '../membership/changes.js';
 import type { Replica } from '../replica.js';
 import { replicaOnNode } from './shard-members.js';
@@ -13,6 +14,7 @@ interface PlacementCommandOptions {
   readonly find: (groupId: number) => Replica | undefined;
   readonly shardMap: ShardMapView;
   readonly stateMachine: KvStateMachine;
+  readonly network: Pick<Network, 'connected'>;
 }
 
 /**
@@ -53,10 +55,11 @@ export class PlacementCommandHandler {
   #transferLeadership(replica: Replica, node: number): boolean {
     const transferee = replicaOnNode(replica.conf, node);
     if (transferee === 0) return false;
-    // A follower that is recovering from a snapshot would start over under another leader. So would a rebuild that trusts
-    // this node, after the other leader has handed the leadership back.
-    const isTrusted = [...replica.conf.members.values()].some(
-      ({ rebuild }) => rebuild?.from === nodeOf(replica.replicaId),
+    // A follower that is recovering from a snapshot would start over under another leader. So would a running rebuild
+    // that trusts this node, after the other leader has handed the leadership back.
+    const isTrusted = [...replica.conf.members].some(
+      ([member, { rebuild }]) =>
+        rebuild?.from === nodeOf(replica.replicaId) && this.#options.network.connected(nodeOf(member)),
     );
     if (!replica.hasRecoveringFollower && !isTrusted) replica.transferLeadership(transferee);
     return true;
