@@ -184,15 +184,9 @@ export class Availability {
     return appliedIndex < origin.index && (this.#ownCause(parent) ?? this.#causeInOtherGroup(parent)) !== undefined;
   }
 
-  /** Requires a quorum both in the committed configuration, and in the last one of the most up-to-date running log. */
   #hasQuorum(group: GroupChecker, among: readonly SimulatedNode[]): boolean {
-    const committed = this.#deps.copies.confOf(group);
-    const [latest] = group.runningReplicas.toSorted(
-      (a, b) => (b.termAt(b.lastIndex) ?? 0) - (a.termAt(a.lastIndex) ?? 0) || b.lastIndex - a.lastIndex,
-    );
     const canVote = (id: ReplicaId) => among.some((node) => node.id === nodeOf(id) && this.#runsWithIntactLog(node));
-    const confs = [committed && new RaftConfiguration(confStateOf(committed)), latest?.latestConf];
-    return confs.every((conf) => conf === undefined || conf.voteResult(canVote) === 'won');
+    return this.#deps.copies.activeConfsOf(group).every((conf) => conf.voteResult(canVote) === 'won');
   }
 
   #runsWithIntactLog(node: SimulatedNode): boolean {

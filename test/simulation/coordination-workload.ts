@@ -142,13 +142,13 @@ export class CoordinationWorkload {
    * Stops writing, and waits until all TTLs have expired and all watchers have caught up. Rejects with a Violation if a
    * check fails.
    *
-   * @param noShardLost - False if a shard has permanently lost its quorum. The log is then checked once, without
+   * @param mayWait - False if a shard may never be available again. The log is then checked once, without
    *   waiting.
    */
-  async finish(stepper: TimeStepper, noShardLost: boolean): Promise<void> {
+  async finish(stepper: TimeStepper, mayWait: boolean): Promise<void> {
     if (!this.#deps.options.coordinationWorkload || !this.#isWriting) return;
     this.#isWriting = false;
-    for (let waitedSeconds = 0; !this.#checkAgainstLog() && noShardLost; waitedSeconds++) {
+    for (let waitedSeconds = 0; !this.#checkAgainstLog() && mayWait; waitedSeconds++) {
       if (waitedSeconds === 60)
         throw new Violation('Liveness', 'a key did not expire, or a watcher did not receive a change');
       await stepper.runFor(1_000);

@@ -36,7 +36,7 @@ import { type ProcessSupervisor, RESTART_MS } from './process-supervisor.js';
 import type { ReadinessCheck } from './readiness-check.js';
 import type { RunOptions } from './run-options.js';
 import type { ShardCopies } from './shard-copies.js';
-import type { TimeStepper } from './time-stepper.js';
+import { RecoveryNotPromised, type TimeStepper } from './time-stepper.js';
 import type { WorkloadRunner } from './workload-runner.js';
 
 /** Lagging replicas must apply this many entries per liveness timeout. */
@@ -183,18 +183,27 @@ export class LivenessPhase {
     await stepper.runUntil(describe, () => awaiting().length === 0);
   }
 
+  /** A dispute may need the nodes that are down. Its recovery is then checked after they have returned. */
+  async #awaitRecoveryDuringOutage(): Promise<void> {
+    try {
+      await this.#awaitAvailability();
+      await this.#awaitReplacementOfDeadNodes();
+    } catch (error) {
+      if (!(error instanceof RecoveryNotPromised)) throw error;
+    }
+  }
+
   /** Checks availability, and then removes each cause of unavailability that is not permanent. */
   async #restoreAvailability(): Promise<void> {
     const { cluster, supervisor, trace, withdrawDamage } = this.#deps;
-    let causes = await this.#awaitAvailability();
     if (this.#hasShards && supervisor.keptDown.length > 0) {
-      await this.#awaitReplacementOfDeadNodes();
+      await this.#awaitRecoveryDuringOutage();
       const returning = supervisor.keptDown;
       trace.recordEvent(`nodes ${returning.map(({ id }) => id)} return`);
       supervisor.keptDown = [];
       for (const node of returning) supervisor.start(node);
-      causes = await this.#awaitAvailability();
     }
+    const causes = await this.#awaitAvailability();
     if (!causes.has('intact-copy-outdated')) return;
     for (const node of cluster.nodes) if (node.storeCondition.isDamageKnown) withdrawDamage(node);
   }
@@ -217,7 +226,7 @@ export class LivenessPhase {
     await stepper.runUntil('all calls to finish', () => workloadRunner.inFlight === 0 && this.#deps.loops.isIdle);
     await this.#deps.coordination.finish(
       stepper,
-      /* noShardLost */ this.#deps.checker().groups.every(({ group }) => !this.#deps.faultBudget().isShardLost(group)),
+      /* mayWait */ this.#deps.checker().groups.every(({ group }) => !this.#deps.faultBudget().isShardLost(group)),
     );
     await this.#awaitCatchUp(
       'a new member to catch up',

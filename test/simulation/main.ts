@@ -177,8 +177,10 @@ class Series {
 }
 
 function printCounts({ summaries }: Series): void {
-  for (const [profile, { seeds, failures }] of summaries)
+  for (const [profile, { seeds, failures, endedEarly }] of summaries) {
+    if (endedEarly.length > 0) print(`${profile}: no recovery is promised in seeds ${endedEarly.join(', ')}`);
     print(`${profile}: ${seeds - failures} seeds passed, ${failures} failed`);
+  }
 }
 
 async function runMany(flags: Flags): Promise<number> {

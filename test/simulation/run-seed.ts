@@ -34,6 +34,8 @@ export interface RunResult extends ProfileSeed {
   readonly faults: number;
   /** The number of snapshots, joint configurations, splits and rebuilds that began while faults were injected. */
   readonly longOperations: number;
+  /** See `SimulationOutcome`. */
+  readonly hasEndedEarly: boolean;
   /** Counts of the run's cross-shard activity. */
   readonly crossShardCounts: CrossShardCounts;
   /** How often each operation or fault started during each phase of a long operation. */
@@ -76,7 +78,8 @@ export async function runSeed(options: RunOptions, hooks: RunHooks = {}): Promis
     const cpuMs = (user + system) / 1_000;
     const counters = { events, simulatedMs, realMs, cpuMs, operations, elections, faults, longOperations };
     const { profile, seed } = options;
-    return { profile, seed, violation, details, ...reproduction, ...counters, crossShardCounts, pairs, hash };
+    const coverage = { hasEndedEarly: outcome.hasEndedEarly, crossShardCounts, pairs };
+    return { profile, seed, violation, details, ...reproduction, ...counters, ...coverage, hash };
   } finally {
     process.off('unhandledRejection', onRejection);
     FAILED_ASSERTIONS.unsubscribe(onAssertion);

@@ -8,8 +8,9 @@
 // relies on a store whose damage was unknown when the change began, the simulator withdraws that damage instead.
 // So it does if the last copy was within a parent's state, which a snapshot replaces (docs/internals/replica-safety.md).
 
-import type { GroupConf } from '../../ts/proto/group-conf.js';
+import { confStateOf, type GroupConf } from '../../ts/proto/group-conf.js';
 import { nodeOf } from '../../ts/proto/replica-ids.js';
+import { RaftConfiguration } from '../../ts/raft/configuration.js';
 import type { GroupChecker } from './group-checker.js';
 import type { SimulatedNode } from './node.js';
 import type { TrackedReplica } from './tracked-replica.js';
@@ -54,7 +55,18 @@ export class ShardCopies {
     return this.#groups.get(group)?.conf;
   }
 
-  /** Returns the nodes in that configuration. */
+  /** Returns the configurations that need a quorum: the committed one, and the last of the most up-to-date log. */
+  activeConfsOf(group: GroupChecker): RaftConfiguration[] {
+    const committed = this.confOf(group);
+    const [latest] = group.runningReplicas.toSorted(
+      (a, b) => (b.termAt(b.lastIndex) ?? 0) - (a.termAt(a.lastIndex) ?? 0) || b.lastIndex - a.lastIndex,
+    );
+    return [committed && new RaftConfiguration(confStateOf(committed)), latest?.latestConf].flatMap(
+      (conf) => conf ?? [],
+    );
+  }
+
+  /** Returns the nodes in the newest committed configuration. */
   membersOf(group: GroupChecker): SimulatedNode[] {
     const ids = [...(this.confOf(group)?.members.keys() ?? [])].map(nodeOf);
     return this.#deps.nodes().filter(({ id }) => ids.includes(id));

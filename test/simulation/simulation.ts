@@ -100,6 +100,8 @@ export interface SimulationOutcome {
   readonly elections: number;
   readonly faults: number;
   readonly longOperations: number;
+  /** True if the faults have left a state from which no recovery is promised, so that none was checked. */
+  readonly hasEndedEarly: boolean;
   /** Statistics on the operations that involved several shards. */
   readonly crossShardCounts: CrossShardCounts;
   /** How often each operation or fault started during each phase of a long operation. */
@@ -178,6 +180,7 @@ export class Simulation implements SimulationContext {
   readonly #overlaps: OverlapScheduler;
   readonly #rollbacks: Rollbacks;
   #nextObservationAt = 0;
+  #hasEndedEarly = false;
   /** The terms in which the meta group had a leader. */
   readonly #leaderTerms = new Set<number>();
   readonly #crossShardCounts: CrossShardCounts = {};
@@ -531,6 +534,7 @@ export class Simulation implements SimulationContext {
       elections: this.#leaderTerms.size,
       faults: this.#injectedFaults.length,
       longOperations: this.#overlaps.longOperations,
+      hasEndedEarly: this.#hasEndedEarly,
       crossShardCounts: this.#crossShardCounts,
       pairs: this.#overlaps.pairs,
       hash: this.trace.hash,
@@ -553,11 +557,13 @@ export class Simulation implements SimulationContext {
     this.#histories.push({ history, isSharded, resolved: this.#outcomeResolver.resolve(history, this.checker.groups) });
   }
 
-  /** If no recovery is promised, skips the remaining checks of liveness, but none of safety. Rethrows other errors. */
-  #endEarly(error: unknown): void {
+  /** If no recovery is promised, skips the remaining checks of liveness and the final reads. Rethrows other errors. */
+  async #endEarly(error: unknown): Promise<void> {
     if (!(error instanceof RecoveryNotPromised)) throw error;
+    this.#repairer.stop();
+    this.#hasEndedEarly = true;
     this.trace.recordEvent(`the run ends without a recovery: ${error.message}`);
-    this.report({ event: 'recovery-not-promised' });
+    await this.#coordination.finish(this.#stepper, /* mayWait */ false);
     this.checker.runDeepChecks(this.nodes.filter(({ running }) => running));
   }
 

@@ -11,7 +11,7 @@ const EVENTS_MAX = 20_000_000;
 /** The real event loop runs once in this many events, so that Node reports unhandled rejections and frees memory. */
 const EVENTS_PER_REAL_TURN = 1_024;
 
-/** Ends a run early, because the injected faults have left a state from which no recovery is promised. */
+/** Ends the current wait, because the injected faults have left a state from which no recovery is promised. */
 export class RecoveryNotPromised extends Error {}
 
 /** Advances virtual time. As in a real event loop, promise continuations run after each event. */

@@ -22,7 +22,7 @@ import type { TrackedReplica } from '../tracked-replica.js';
 /** The mean time until the administrator notices a verdict, and the interval at which a rebuild is polled. */
 const NOTICE_MS = 1_000;
 const POLL_MS = 200;
-/** How long a dispute may lack a quorum of intact stores before the run ends. */
+/** How long a dispute may lack a quorum of intact stores before the simulator stops waiting for it. */
 const BLOCKED_MS_MAX = 5_000;
 const REPLICAS_FOR_REBUILD = 3;
 const LEAD_ATTEMPTS_MAX = 5;
@@ -69,7 +69,7 @@ export class DivergenceRepairer {
     if (this.#isStopped || !sim.options.overlaps.includes('divergence')) return;
     for (const group of checker().groups) {
       this.#repair(group);
-      this.#endRunIfBlocked(group);
+      this.#reportIfBlocked(group);
     }
     sim.schedule(prng.exponential(NOTICE_MS), () => this.start());
   }
@@ -184,23 +184,25 @@ export class DivergenceRepairer {
    * A dispute ends only after the group and the meta group have committed the administrator's choice. That is not
    * promised while their replicas that have not failed are no quorum (docs/explanation/consistency.md).
    */
-  #endRunIfBlocked(group: GroupChecker): void {
+  #reportIfBlocked(group: GroupChecker): void {
     const { sim, checker } = this.#deps;
     const since = this.#blockedSince.get(group) ?? sim.now();
     this.#blockedSince.delete(group);
     if (!sim.isHealed || !this.#verdictOf(group).isDisputed) return;
     const needed = checker().groups.filter((each) => each === group || each.group === META_GROUP);
     if (needed.every((each) => this.#hasIntactQuorum(each))) return;
-    this.#blockedSince.set(group, since);
-    if (this.#isStopped || sim.now() - since < BLOCKED_MS_MAX) return;
-    this.#isStopped = true;
+    if (sim.now() - since < BLOCKED_MS_MAX) {
+      this.#blockedSince.set(group, since);
+      return;
+    }
+    this.#blockedSince.clear();
     sim.enqueueTask(() => Promise.reject(new RecoveryNotPromised(`group ${group.group} is disputed`)));
   }
 
   #hasIntactQuorum(group: GroupChecker): boolean {
     const intact = this.#membersOf(group).filter(({ node }) => node.running && node.storeCondition.phase === 'intact');
     const isIntact = (voter: number): boolean => intact.some(({ id }) => id === voter);
-    return group.runningReplicas.every(({ latestConf }) => latestConf.voteResult(isIntact) === 'won');
+    return this.#deps.copies.activeConfsOf(group).every((conf) => conf.voteResult(isIntact) === 'won');
   }
 
   get phases(): ActivePhase[] {
@@ -235,6 +237,10 @@ export class DivergenceRepairer {
       () => `the divergence of groups [${remaining()}] to be detected and repaired`,
       () => remaining().length === 0,
     );
+    this.stop();
+  }
+
+  stop(): void {
     this.#isStopped = true;
   }
 
