@@ -110,20 +110,20 @@ for (const [name, [splits, shrink]] of Object.entries(SHRINKS))
     assert.equal(await get(harness, '2'), '5');
   });
 
-test('a move waits for the rebuild of a node that its new quorum needs, and the shard stays writable', async () => {
-  await using harness = await open(7930, { splits: '5' });
-  const failures = [1, 2].map((id) => failSnapshots(harness, id));
-  damageAndRead(harness, 3);
-  await harness.runUntil(() => discardsOf(harness, 3) === 1, 'the discard', REPAIR_TIMEOUT_MS);
-  const drops = dropEntries(harness, 3, SHARD); // as it does once its backlog is full
-  const moving = harness.cluster.move(SHARD, [1, 3], FORCE);
-  await harness.runFor(LONG_WAIT_MS);
-  await harness.runUntilDone(harness.textKv.put('2', '6'));
-  for (const each of [drops, ...failures]) each.restore();
-  await harness.runUntilDone(moving);
-  await harness.runUntil(() => !hasData(harness, 2), 'the deletion of the old replica');
-  assert.equal(await get(harness, '2'), '6');
-});
+for (const [behaviour, runBehaviour] of Object.entries(REBUILDING_NODE_BEHAVIOURS))
+  test(`a move waits for a node that its new quorum needs, while that node is being rebuilt and ${behaviour}`, async () => {
+    await using harness = await open(7930, { splits: '5' });
+    const failures = [1, 2].map((id) => failSnapshots(harness, id));
+    damageAndRead(harness, 3);
+    await harness.runUntil(() => discardsOf(harness, 3) === 1, 'the discard', REPAIR_TIMEOUT_MS);
+    harness.cluster.move(SHARD, [1, 3], FORCE).catch(() => undefined);
+    await runBehaviour(harness);
+    const drops = dropEntries(harness, 3, SHARD); // as it does once its backlog is full
+    await harness.runUntilDone(harness.textKv.put('2', '6'));
+    for (const each of [drops, ...failures]) each.restore();
+    await harness.runUntil(() => !hasData(harness, 2), 'the move', REPAIR_TIMEOUT_MS);
+    assert.equal(await get(harness, '2'), '6');
+  });
 
 test('a learner that is down does not prevent the scrub of the only remaining voter', async () => {
   await using harness = await open(7916);
@@ -150,6 +150,9 @@ test('the scrub of a learner does not replace that of the only remaining voter',
   await harness.runUntilDone(removeNodes(harness, 2));
   delayScrubs(harness, 3);
   harness.sim.node(3).damageStore(KEY_2);
+  await assert.rejects(harness.runUntilDone(removeNodes(harness, 1)), { code: 'ERAFT_BAD_REQUEST' });
+  await harness.runUntil(() => !harness.sim.node(3).hasDamagedStore, 'the rebuild', REPAIR_TIMEOUT_MS);
+  await harness.runFor(LONG_WAIT_MS);
   await harness.runUntilDone(removeNodes(harness, 1));
   await harness.crash(1, 4);
   assert.equal(await get(harness, '2'), '5');

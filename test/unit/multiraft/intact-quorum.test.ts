@@ -1,4 +1,4 @@
-// No kind of membership change makes a group's quorum depend on a damaged voter.
+// A request that would make a group's quorum depend on a damaged voter is refused with an error.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
@@ -12,8 +12,7 @@ interface Case {
   readonly learners?: readonly number[];
   readonly damaged: readonly number[];
   readonly down?: readonly number[];
-  /** Absent for the promotion of learners, which needs no request. */
-  readonly change?: RequestedChange;
+  readonly change: RequestedChange;
 }
 
 /** Returns the voters that the leader proposes, the code with which it refuses, or undefined if it does neither. */
@@ -29,8 +28,7 @@ function propose({ voters, learners = [], damaged, down = [], change }: Case): r
   const done = (outcome: unknown): void => {
     if (EraftError.is(outcome)) code = outcome.code;
   };
-  if (change === undefined) changes.tick();
-  else changes.request(change, /* isWanted */ () => true, done);
+  changes.request(change, /* isWanted */ () => true, done);
   const next = changes.next(conf, view, /* mayBegin */ () => true);
   return code ?? (next === null ? undefined : confStateOf(next).voters);
 }
@@ -77,12 +75,11 @@ const CHANGES: Record<string, Case & { readonly result: readonly number[] }> = {
     change: { type: 'moveVote', from: 3, to: 4 },
     result: [1, 2, 4],
   },
-  'the promotion of learners': { voters: [1], learners: [2, 3], damaged: [2, 3], result: [1, 2, 3] },
 };
 
 for (const [name, each] of Object.entries(CHANGES))
   test(`${name} does not begin while the new quorum would need a damaged voter`, () => {
-    assert.equal(propose(each), each.change === undefined ? undefined : 'ERAFT_BAD_REQUEST');
+    assert.equal(propose(each), 'ERAFT_BAD_REQUEST');
     assert.deepEqual(propose({ ...each, damaged: [] }), each.result);
   });
 
@@ -91,7 +88,8 @@ test('a damaged voter may stay if the others are a quorum', () => {
   assert.deepEqual(propose({ voters: [1, 2, 3], learners: [4], damaged: [2], change }), [1, 2, 4]);
 });
 
-test('a group whose quorum already needs a damaged voter can give up a dead one', () => {
-  const change = { type: 'place', nodes: [1, 2] } as const;
-  assert.deepEqual(propose({ voters: [1, 2, 3], damaged: [2], down: [3], change }), [1, 2]);
+test('a group whose quorum already needs a damaged voter can shrink to the intact one, but not to both', () => {
+  const moveTo = (...nodes: number[]) =>
+    propose({ voters: [1, 2, 3], damaged: [2], down: [3], change: { type: 'place', nodes } });
+  assert.deepEqual([moveTo(1), moveTo(1, 2)], [[1], 'ERAFT_BAD_REQUEST']);
 });

@@ -1,6 +1,12 @@
 import { isDeepStrictEqual } from 'node:util';
 import { EraftError } from '../../base/errors.js';
-import { applyChange, type MemberView, type Removal, storedRemoval } from '../../multiraft/membership/changes.js';
+import {
+  applyChange,
+  assertNeedsNoDamagedMember,
+  type MemberView,
+  type Removal,
+  storedRemoval,
+} from '../../multiraft/membership/changes.js';
 import { confStateOf, isDecommissioning, isJoint } from '../../proto/group-conf.js';
 import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
@@ -51,6 +57,7 @@ export class Decommissioner {
     this.#view = {
       isConnected: (id) => isReachable(deps, id),
       isCaughtUp: (id) => cluster.metaReplica.isCaughtUp(id),
+      isDamaged: (id) => cluster.metaReplica.damage.affects(id),
       labelsOf: (id) => cluster.labelsOf(id),
     };
   }
@@ -149,7 +156,11 @@ export class Decommissioner {
   #voterObstacleTo(removal: Removal): RemovalProgress | undefined {
     const { conf } = this.#deps.cluster.membership;
     try {
-      if (isJoint(conf) || applyChange(conf, removal, this.#view) !== null) return undefined;
+      const next = isJoint(conf) ? conf : applyChange(conf, removal, this.#view);
+      if (next !== null) {
+        assertNeedsNoDamagedMember(conf, next, this.#view);
+        return undefined;
+      }
       const successor = removal.type === 'replace' ? `node ${removal.by}` : 'a learner';
       const candidates = removal.type === 'replace' ? [removal.by] : confStateOf(conf).learners;
       const isPaused = !candidates.some(this.#view.isConnected);

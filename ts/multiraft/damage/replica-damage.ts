@@ -130,6 +130,12 @@ export class ReplicaDamage {
     return !this.affects(member) && !this.#options.isDiverged(member);
   }
 
+  /** True for a connected member that has diverged, and reports no damage. */
+  isOnlyDiverged(member: ReplicaId): boolean {
+    const { raft, isConnected, isDiverged } = this.#options;
+    return isDiverged(member) && !this.affects(member) && (member === raft.id || isConnected(member));
+  }
+
   get hasQuorumWithoutSelf(): boolean {
     const { raft, isConnected } = this.#options;
     return (

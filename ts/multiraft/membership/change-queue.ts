@@ -1,11 +1,10 @@
 import { EraftError } from '../../base/errors.js';
-import { formatIdList } from '../../base/format.js';
 import { META_GROUP } from '../../proto/frame.js';
-import { type GroupConf, isDiverged, isJoint, ROLE } from '../../proto/group-conf.js';
-import { nodeOf } from '../../proto/replica-ids.js';
+import { type GroupConf, isJoint, ROLE } from '../../proto/group-conf.js';
 import {
   applyChange,
   assertKeepsUndivergedVoter,
+  assertNeedsNoDamagedMember,
   type MemberView,
   membersWithRole,
   promoteLearners,
@@ -86,7 +85,7 @@ export class MembershipChanges {
     if (toPropose !== null) return toPropose;
     if (!this.#promotesLearners || conf === this.#confWithoutLearners) return null;
     const afterPromotion = promoteLearners(conf, view);
-    if (afterPromotion !== conf && !losesIntactQuorum(conf, afterPromotion, view)) return afterPromotion;
+    if (afterPromotion !== conf) return afterPromotion;
     const afterJoins = completeJoins(conf, view);
     if (afterJoins !== conf) return afterJoins;
     if (membersWithRole(conf, ROLE.learner).length === 0) this.#confWithoutLearners = conf;
@@ -132,34 +131,6 @@ function tryChange(conf: GroupConf, { change, done }: PendingChange, view: Membe
     done(error);
     return conf;
   }
-}
-
-function assertNeedsNoDamagedMember(conf: GroupConf, next: GroupConf, view: MemberView): void {
-  const damaged = [...next.members.keys()].filter((id) => view.isDamaged?.(id));
-  if (damaged.length === 0 || !(losesIntactQuorum(conf, next, view) || leavesNoIntactCopy(conf, next, view))) return;
-  throw new EraftError(
-    'ERAFT_BAD_REQUEST',
-    `nothing was changed, because too few intact replicas would be available, with damaged data on ${formatIdList('node', damaged.map(nodeOf))}. Run eraft doctor, and wait for the rebuild`,
-  );
-}
-
-/**
- * Returns whether the connected voters with intact stores are a quorum now, but would not be in `next`. A damaged voter
- * can stop taking entries before it is rebuilt, and its rebuild can depend on a commit, so the group could stay
- * unavailable for good. A group that already lacks such a quorum may change, because that can be the way to regain it.
- */
-function losesIntactQuorum(conf: GroupConf, next: GroupConf, view: MemberView): boolean {
-  const hasIntactQuorum = (of: GroupConf): boolean => {
-    const voters = membersWithRole(of, ROLE.voter);
-    return 2 * voters.filter((id) => view.isConnected(id) && !view.isDamaged?.(id)).length > voters.length;
-  };
-  return hasIntactQuorum(conf) && !hasIntactQuorum(next);
-}
-
-/** Returns whether `RemovalGuard` would hold the change back, because no remaining member can confirm its copy. */
-function leavesNoIntactCopy(conf: GroupConf, next: GroupConf, view: MemberView): boolean {
-  if ([...conf.members.keys()].every((id) => next.members.has(id))) return false;
-  return ![...next.members.keys()].some((id) => view.isConnected(id) && !view.isDamaged?.(id) && !isDiverged(conf, id));
 }
 
 /** Records that joining nodes have caught up, so that no later leader takes them for abandoned joins. */

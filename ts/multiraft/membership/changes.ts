@@ -8,7 +8,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { EraftError } from '../../base/errors.js';
 import { describeToleranceLoss, faultToleranceOf, toleranceLossError } from '../../base/fault-tolerance.js';
 import { checkBuildSupportsLevel } from '../../base/feature-level.js';
-import { formatBytes } from '../../base/format.js';
+import { formatBytes, formatIdList } from '../../base/format.js';
 import { type Labels, mayVote } from '../../base/labels.js';
 import { chooseNewVoters, type MemberStep } from '../../placement/voters.js';
 import { NO_VERDICT, type Verdict } from '../../proto/consistency.js';
@@ -17,7 +17,7 @@ import { type CostBudgets, DEFAULT_COST_BUDGETS, pickCostBudgets } from '../../p
 import { type GroupConf, isDecommissioning, isDiverged, isRemoved, type Member, ROLE } from '../../proto/group-conf.js';
 import { MEMBERS_MAX } from '../../proto/limits.js';
 import type { MembershipChange } from '../../proto/members.js';
-import type { Forceable } from '../../proto/placement.js';
+import { areSameNodes, type Forceable } from '../../proto/placement.js';
 import { makeReplicaId, nodeOf, ordinalOf } from '../../proto/replica-ids.js';
 import { pickSplitLimits, type SplitLimits } from '../../proto/splitting.js';
 import type { ReplicaId } from '../../raft/messages.js';
@@ -154,6 +154,25 @@ export function assertKeepsUndivergedVoter(conf: GroupConf): void {
   throw new EraftError(
     'ERAFT_BAD_REQUEST',
     `nothing was changed, because only diverged replicas would vote (node ${voters.map(nodeOf).join(', ')}). Run eraft doctor, and rebuild them first`,
+  );
+}
+
+/** Refuses a change that `RemovalGuard` would hold back until a damaged member is rebuilt, to tell the requester why. */
+export function assertNeedsNoDamagedMember(conf: GroupConf, next: GroupConf, view: MemberView): void {
+  const remaining = [...next.members.keys()];
+  const damaged = remaining.filter((id) => view.isDamaged?.(id));
+  if (damaged.length === 0) return;
+  const usable = remaining.filter((id) => view.isConnected(id) && !damaged.includes(id));
+  const voters = membersWithRole(next, ROLE.voter);
+  const keepsQuorum =
+    areSameNodes(voters, membersWithRole(conf, ROLE.voter)) ||
+    2 * voters.filter((id) => usable.includes(id)).length > voters.length;
+  const keepsCopy =
+    [...conf.members.keys()].every((id) => next.members.has(id)) || usable.some((id) => !isDiverged(conf, id));
+  if (keepsQuorum && keepsCopy) return;
+  throw new EraftError(
+    'ERAFT_BAD_REQUEST',
+    `nothing was changed, because too few intact replicas would be available, with damaged data on ${formatIdList('node', damaged.map(nodeOf))}. Run eraft doctor, and wait for the rebuild`,
   );
 }
 

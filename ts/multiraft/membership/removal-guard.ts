@@ -3,7 +3,7 @@ import type { CopyConfirmation, CopyRequest, ShardDescriptor } from '../../proto
 import { META_GROUP } from '../../proto/frame.js';
 import { areSameNodes } from '../../proto/placement.js';
 import { nodeOf } from '../../proto/replica-ids.js';
-import type { RaftConfiguration } from '../../raft/configuration.js';
+import { Majority, type RaftConfiguration } from '../../raft/configuration.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 import { CONFIRMATION_LIFETIME_MS, Confirmations, type ConfirmationsOptions } from '../damage/confirmations.js';
@@ -13,6 +13,8 @@ interface RemovalGuardOptions {
   readonly confirmations: ConfirmationsOptions;
   /** False for a member that is known to be damaged, to have diverged, or to be about to discard its store. */
   readonly isUsableSource: (member: ReplicaId) => boolean;
+  /** True for a connected member that has diverged, and reports no damage. */
+  readonly isOnlyDiverged: (member: ReplicaId) => boolean;
 }
 
 /** The wait for the confirmations that one configuration entry needs. */
@@ -35,7 +37,7 @@ interface Step {
 //          proposal, `DiscardSources` omits the removed members.
 // Assumes: the leader has committed an entry in its term, and has applied it.
 // Tested:  test/sim/scenarios/last-intact-replica.test.ts
-/** Holds back a leader's configurations that remove a member, until a remaining one has confirmed its copy. */
+/** Holds back a leader's configurations that remove a member or change the voters, until copies are confirmed. */
 export class RemovalGuard {
   readonly #options: RemovalGuardOptions;
   #step: Step | undefined;
@@ -48,15 +50,27 @@ export class RemovalGuard {
   allows(raft: RaftNode, next: RaftConfiguration): boolean {
     const remaining = [...next.voters, ...next.learners];
     const leaving = [...raft.conf.allVoters, ...raft.conf.learners].filter((member) => !remaining.includes(member));
-    if (leaving.length === 0) return true;
-    invariant(raft.termAt(raft.commit) === raft.term, 'a leader removes a member only after a commit in its term');
-    const isLastCopy = leavesOneOldVoter(raft.conf, next);
-    const step = this.#beginOrContinueStep(raft.commit, isLastCopy ? 'lastCopy' : 'removal');
+    if (leaving.length === 0 && !next.isJoint) return true;
+    invariant(raft.termAt(raft.commit) === raft.term, 'a leader changes the members only after a commit in its term');
+    const step = this.#beginOrContinueStep(raft.commit, leavesOneOldVoter(raft.conf, next) ? 'lastCopy' : 'removal');
     const mayRequest = step.confirmations.startRound();
-    const isGroupKept = this.#keepsGroup(step, raft.id, isLastCopy ? next.voters : remaining, mayRequest);
+    const isGroupKept = this.#keepsGroup(step, raft.id, remaining, mayRequest);
     // A joint configuration of the meta group blocks all its other changes, so leaving it does not wait for a shard.
-    const removesNodes = this.#options.groupId === META_GROUP && !raft.conf.isJoint;
-    return (!removesNodes || this.#keepsShards(step, leaving, mayRequest)) && isGroupKept;
+    const removesNodes = this.#options.groupId === META_GROUP && !raft.conf.isJoint && leaving.length > 0;
+    const areShardsKept = !removesNodes || this.#keepsShards(step, leaving, mayRequest);
+    return isGroupKept && areShardsKept && (!next.isJoint || this.#hasConfirmedQuorum(step, next.voters));
+  }
+
+  /**
+   * Returns whether a majority of the new voters have confirmed their copies. A damaged voter can stop taking entries
+   * until it is rebuilt, and its rebuild can wait for a commit, so a quorum that needs it may be lost for good. A
+   * diverged voter confirms nothing, but counts: it takes entries, and its rebuild can wait for a change of the voters.
+   */
+  #hasConfirmedQuorum({ confirmations }: Step, voters: readonly ReplicaId[]): boolean {
+    const { groupId, isUsableSource, isOnlyDiverged } = this.#options;
+    const confirmed = confirmations.coveringLocalRange(groupId).map(({ replica }) => replica);
+    const counts = (voter: ReplicaId) => (confirmed.includes(voter) && isUsableSource(voter)) || isOnlyDiverged(voter);
+    return new Majority(voters).voteResult(counts) === 'won';
   }
 
   /** Returns whether one of the `remaining` members has confirmed a current copy of this group. */
