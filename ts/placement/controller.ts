@@ -86,6 +86,16 @@ export class PlacementController {
     return this.#view.currentLayout;
   }
 
+  /** Returns the nodes to which the shard is moving. Undefined if it is not moving. */
+  moveTargetsOf(group: number): readonly number[] | undefined {
+    return this.#moves.targetsOf(group);
+  }
+
+  /** Returns whether the last plan has left the shard on a departing node, because no other node has room for it. */
+  isWaitingForRoom(group: number): boolean {
+    return this.#moves.waitingForRoom.has(group);
+  }
+
   /** Queues a request. See `PlacementRequests.add`. */
   submit(request: PlacementRequest, isCallerWaiting: () => boolean, done: RequestCallback): void {
     if (!this.#requests.add(request, isCallerWaiting, done)) return;

@@ -20,6 +20,8 @@ interface Move {
 }
 
 export class MoveScheduler {
+  /** The groups for whose departing replica the last plan has found no node with enough room. */
+  waitingForRoom: ReadonlySet<number> = new Set();
   readonly #overrides: PlacementOverrides;
   readonly #isDamaged: (node: number) => boolean;
   /** The moves in progress, by group. They continue even if a later plan would prefer other nodes. */
@@ -29,6 +31,10 @@ export class MoveScheduler {
   constructor(overrides: PlacementOverrides, isDamaged: (node: number) => boolean) {
     this.#isDamaged = isDamaged;
     this.#overrides = overrides;
+  }
+
+  targetsOf(group: number): readonly number[] | undefined {
+    return this.#activeMoves.get(group)?.to;
   }
 
   cancel(group: number): void {
@@ -47,13 +53,12 @@ export class MoveScheduler {
     nowMs: number,
     smallShardBytes?: number,
   ): ControlMessage[] {
-    this.#removeFinished(nodes, shards);
+    this.#removeObsolete(nodes, shards, replicationFactor);
     // After a split, the leader assignments of the new shards are stored only with the next load report.
     const inherited = assignmentsAfterSplits(shards, this.#overrides.leadersByLoad);
-    const planShards = shards.map(({ group, nodes: currentNodes, bytes, leader, verdict }) => {
-      // A move copies the leader's data and deletes another replica, which in a disputed shard may be the only replica
-      // with correct data.
-      const defaultPin = verdict?.isDisputed && currentNodes.length >= replicationFactor ? currentNodes : null;
+    const planShards = shards.map((shard) => {
+      const { group, nodes: currentNodes, bytes, leader, verdict } = shard;
+      const defaultPin = isPinnedByDispute(shard, replicationFactor) ? currentNodes : null;
       // The planner must keep a `pinned` shard on those nodes. An active move counts as a pin, so that it is not
       // redirected.
       const pinned = this.#activeMoves.get(group)?.to ?? this.#overrides.pinnedNodes.get(group) ?? defaultPin;
@@ -68,9 +73,10 @@ export class MoveScheduler {
         diverged: verdict?.diverged,
       };
     });
-    const { placements, leaders } = planWithinRoom(nodes, shards, (usable) =>
+    const { placements, leaders, waitingForRoom } = planWithinRoom(nodes, shards, (usable) =>
       planPlacement(usable, planShards, replicationFactor, smallShardBytes),
     );
+    this.waitingForRoom = waitingForRoom;
     this.#startMoves(placements, nodes, shards, nowMs);
     const commands: ControlMessage[] = [];
     for (const { group, confIndex, learners, nodes: currentNodes } of shards) {
@@ -84,14 +90,21 @@ export class MoveScheduler {
     return commands;
   }
 
-  /** Removes the moves that have completed, and those with a target node that is leaving the cluster. */
-  #removeFinished(nodes: readonly PlanNode[], shards: readonly ShardDescriptor[]): void {
-    for (const { group, nodes: currentNodes, learners } of shards) {
-      if (learners.length === 0 && areSameNodes(currentNodes, this.#activeMoves.get(group)?.to ?? []))
-        this.#activeMoves.delete(group);
-    }
+  /**
+   * Removes the moves that have completed, those with a target node that is leaving the cluster, and those that a
+   * dispute would have prevented.
+   */
+  #removeObsolete(nodes: readonly PlanNode[], shards: readonly ShardDescriptor[], replicationFactor: number): void {
     const isRemaining = (id: number): boolean => nodes.some((node) => node.id === id && node.remainsInCluster);
-    for (const [group, { to }] of this.#activeMoves) if (!to.every(isRemaining)) this.#activeMoves.delete(group);
+    for (const shard of shards) {
+      const { group, nodes: currentNodes, learners } = shard;
+      const to = this.targetsOf(group);
+      if (to === undefined) continue;
+      const isComplete = learners.length === 0 && areSameNodes(currentNodes, to);
+      const isOptional = currentNodes.every(isRemaining) && this.#overrides.pinnedNodes.get(group) === undefined;
+      if (isComplete || !to.every(isRemaining) || (isOptional && isPinnedByDispute(shard, replicationFactor)))
+        this.cancel(group);
+    }
   }
 
   #startMoves(
@@ -173,6 +186,11 @@ export class MoveScheduler {
   }
 }
 
+/** A move copies the leader's data and deletes another replica, which in a dispute may have the only correct data. */
+function isPinnedByDispute({ verdict, nodes }: ShardDescriptor, replicationFactor: number): boolean {
+  return verdict?.isDisputed === true && nodes.length >= replicationFactor;
+}
+
 /** A shard's size is an estimate, so a new replica needs somewhat more room. */
 export const SHARD_SIZE_MARGIN = 1.2;
 
@@ -184,21 +202,45 @@ export function hasRoomForShard(
   return nodes.includes(id) || roomBytes > (learners.includes(id) ? 0 : SHARD_SIZE_MARGIN * bytes);
 }
 
-/**
- * Plans again without the nodes that would receive a shard for which they have no room. Other full nodes still take
- * part, so that balancing can move replicas off them.
- */
+/** Like `planAroundFullNodes`, but a lack of room takes no replica from a shard. Such a shard stays where it is. */
 function planWithinRoom(
   nodes: readonly PlanNode[],
   shards: readonly ShardDescriptor[],
   planFor: (nodes: readonly PlanNode[]) => Plan,
+): Plan & { readonly waitingForRoom: ReadonlySet<number> } {
+  const ideal = planFor(nodes);
+  const plan = planAroundFullNodes(ideal, nodes, shards, planFor);
+  const placements = new Map(plan.placements);
+  const waitingForRoom = new Set<number>();
+  for (const shard of shards) {
+    const { group, nodes: current } = shard;
+    const wanted = ideal.placements.get(group) ?? current;
+    if ((placements.get(group) ?? current).length >= Math.min(wanted.length, current.length)) continue;
+    // A node that is too full for one shard may still have room for this one.
+    if (nodes.every((node) => !wanted.includes(node.id) || hasRoomForShard(node, shard))) placements.set(group, wanted);
+    else {
+      placements.delete(group);
+      waitingForRoom.add(group);
+    }
+  }
+  return { ...plan, placements, waitingForRoom };
+}
+
+/**
+ * Plans again without the nodes that `plan` gives a shard for which they have no room. Other full nodes still take
+ * part, so that balancing can move replicas off them.
+ */
+function planAroundFullNodes(
+  plan: Plan,
+  nodes: readonly PlanNode[],
+  shards: readonly ShardDescriptor[],
+  planFor: (nodes: readonly PlanNode[]) => Plan,
 ): Plan {
-  const plan = planFor(nodes);
   const isOverfilled = (node: PlanNode): boolean =>
     node.isHealthy &&
     !node.lacksRoom &&
     shards.some((shard) => plan.placements.get(shard.group)?.includes(node.id) && !hasRoomForShard(node, shard));
   if (!nodes.some(isOverfilled)) return plan;
   const usable = nodes.map((node) => (isOverfilled(node) ? { ...node, lacksRoom: true } : node));
-  return planWithinRoom(usable, shards, planFor);
+  return planAroundFullNodes(planFor(usable), usable, shards, planFor);
 }

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { MoveScheduler } from '../../../ts/placement/move-scheduler.js';
 import type { PlacementOverrides } from '../../../ts/placement/overrides.js';
+import type { PlanNode } from '../../../ts/placement/plan-input.js';
 import type { ShardDescriptor } from '../../../ts/proto/control-messages.js';
 
 const REPLICATION_FACTOR = 1;
@@ -41,4 +42,35 @@ test('moves to a node with a damaged store hold up each other, but no move to an
 test('moves whose new quorum needs a damaged node hold up no other move', () => {
   const needsNode2 = [1, 2];
   assert.deepEqual(movingGroups([1, 2, 3], [needsNode2, needsNode2, [3]], /* damagedNode */ 2), [2, 3, 4]);
+});
+
+/** Returns a function that plans for three replicas on four nodes, and returns the target nodes by group. */
+function createPlanner(changes: Readonly<Record<number, Partial<PlanNode>>>) {
+  const overrides = { pinnedNodes: new Map(), preferredLeaders: new Map(), leadersByLoad: new Map() };
+  const scheduler = new MoveScheduler(overrides as unknown as PlacementOverrides, () => false);
+  const defaults = { machine: '', zone: '', remainsInCluster: true, isHealthy: true };
+  const nodes = [1, 2, 3, 4].map((id) => ({ id, ...defaults, ...changes[id] }));
+  return (...shards: readonly Partial<ShardDescriptor>[]) => {
+    const all = shards.map((shard, i) => ({ group: i + 2, nodes: [1, 2, 3], learners: [], bytes: 0, ...shard }));
+    const commands = scheduler.nextCommands(nodes, all as ShardDescriptor[], /* replicationFactor */ 3, /* nowMs */ 0);
+    return Object.fromEntries(commands.flatMap((each) => (each.type === 'place' ? [[each.group, each.nodes]] : [])));
+  };
+}
+
+test('a shard keeps a departing replica while the only spare node has no room for it, and a smaller one moves', () => {
+  const plan = createPlanner({ 3: { remainsInCluster: false }, 4: { roomBytes: 500 } });
+  assert.deepEqual(plan({ bytes: 1_000 }, { bytes: 100 }), { 3: [1, 2, 4] });
+});
+
+const DISPUTED = { learners: [4], verdict: { checkedAtMs: 1, diverged: [], isDisputed: true } };
+
+test('a dispute ends a move for balance that has already begun', () => {
+  const plan = createPlanner({});
+  const [group] = Object.keys(plan({}, {})).map(Number);
+  assert.deepEqual(plan(group === 2 ? DISPUTED : {}, group === 3 ? DISPUTED : {})[group ?? 0], [1, 2, 3]);
+});
+
+test('a dispute does not end the replacement of a departing replica', () => {
+  const plan = createPlanner({ 3: { remainsInCluster: false } });
+  assert.deepEqual([plan({}), plan(DISPUTED)], [{ 2: [1, 2, 4] }, { 2: [1, 2, 4] }]);
 });

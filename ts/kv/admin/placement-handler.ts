@@ -6,7 +6,7 @@ import { PlacementController } from '../../placement/controller.js';
 import { hasRoomForShard } from '../../placement/move-scheduler.js';
 import { FIRST_SHARD, type ShardMapCache } from '../../placement/shard-map-cache.js';
 import { base64ToLatin1Key } from '../../placement/split-rules.js';
-import type { ControlMessage, LoadReport } from '../../proto/control-messages.js';
+import type { ControlMessage, LoadReport, ShardDescriptor } from '../../proto/control-messages.js';
 import { frameBody, META_GROUP } from '../../proto/frame.js';
 import { decodePlacementRequest, encodeShardLayout, type PlacementRequest } from '../../proto/placement.js';
 import type { InternalClient } from '../internal-client.js';
@@ -140,8 +140,9 @@ export class PlacementHandler {
       return `${TIMEOUT_PREFIX}: node ${request.node} has, or recently had, a broken link to a peer. Run eraft doctor to find the link`;
     if (request.type === 'lead' && cluster.links.fasterLeaders(request.node, descriptor?.nodes ?? []).length > 0)
       return `${TIMEOUT_PREFIX}: the network or disk of node ${request.node} is, or recently was, too slow for a leader. Run eraft doctor`;
-    if (request.type === 'lead' && descriptor !== undefined && descriptor.learners.length > 0)
-      return `${TIMEOUT_PREFIX}: shard ${shard} keeps its leader until it has moved to ${formatIdList('node', descriptor.learners)}. Run eraft doctor`;
+    const moveTargets = this.#controller.moveTargetsOf(shard);
+    if (request.type === 'lead' && moveTargets !== undefined)
+      return `${TIMEOUT_PREFIX}: shard ${shard} keeps its leader until it has moved to ${formatIdList('node', moveTargets)}. Run eraft doctor, or move it to other nodes`;
     const nodes = request.type === 'move' ? request.nodes : [request.node];
     const full = nodes.find((id) => {
       const roomBytes = cluster.nodeReports.roomBytesOf(id);
@@ -149,12 +150,9 @@ export class PlacementHandler {
     });
     if (full !== undefined)
       return `${TIMEOUT_PREFIX}: the disk of node ${full} is too full for shard ${shard}. Free some disk space, or choose another node`;
-    const damaged = nodes.find((id) => cluster.metaReplica.damage.affects(id));
-    if (damaged !== undefined)
-      return `${TIMEOUT_PREFIX}: the store of node ${damaged} is damaged. Run eraft doctor, or choose another node`;
     const obstacle = nodes.map((id) => ineligibilityReason(this.#deps, id)).find((reason) => reason !== undefined);
     return obstacle === undefined
-      ? `${TIMEOUT_PREFIX}. Retry`
+      ? `${TIMEOUT_PREFIX}. Retry, or run eraft doctor`
       : `${TIMEOUT_PREFIX}: ${obstacle}, or choose another node`;
   }
 
@@ -185,10 +183,15 @@ export class PlacementHandler {
       const progress = `${reason}. Start those nodes. If they are permanently lost, use eraft recover; data that only they held is lost`;
       return { progress, isPaused: true };
     }
-    const risk = this.#controller.pausedDrains.get(node);
+    const risk = this.#controller.pausedDrains.get(node) ?? this.#describeLackOfRoom(remaining);
     return risk === undefined
       ? { progress: `${formatCount(remaining.length, 'shard')} must still move`, isPaused: false }
       : { progress: `its removal is paused: ${risk}`, isPaused: true };
+  }
+
+  #describeLackOfRoom(shards: readonly ShardDescriptor[]): string | undefined {
+    const shard = shards.find(({ group }) => this.#controller.isWaitingForRoom(group));
+    return shard && `no other node has room for shard ${shard.group}. Free some disk space, or add a node`;
   }
 
   tick(now: number): void {
