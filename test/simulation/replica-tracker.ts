@@ -61,7 +61,9 @@ export class ReplicaTracker {
   /** Called when the node has opened its disk and recovered `groups`. */
   onOpened(groups: readonly GroupRecovery[]): void {
     for (const recovered of groups) {
-      const replica = this.#replicas.get(recovered.group) ?? this.#addRecoveredChild(recovered);
+      const existing = this.#replicas.get(recovered.group);
+      const replica =
+        existing === undefined || isErasedChild(existing, recovered) ? this.#trackRecoveredChild(recovered) : existing;
       if (replica === null) continue;
       replica.isRemoved = false; // any removal that had started was lost in the crash
       this.#observer.onRecovered?.(replica, recovered);
@@ -74,13 +76,14 @@ export class ReplicaTracker {
   }
 
   /** Tracks a split child that the storage had not reported before the crash. */
-  #addRecoveredChild(recovered: GroupRecovery): TrackedReplica | null {
+  #trackRecoveredChild(recovered: GroupRecovery): TrackedReplica | null {
     const { group, conf, compactedIndex: index, compactedTerm: term } = recovered;
     if (conf === undefined) return null;
     const members = decodeGroupConf(conf);
     const id = replicaOnNode(members, this.#node.id);
     if (id === 0) return null; // this node is not a member
-    const replica = this.#add(group, id, { parent: inheritedFrom(members) ?? 0, index, term });
+    const replica =
+      this.#replicas.get(group) ?? this.#add(group, id, { parent: inheritedFrom(members) ?? 0, index, term });
     // The child starts with the parent's entries up to `index`. After the child's first configuration change, `parent`
     // is 0, and the entries are looked up under the child's own group id.
     replica.image.initFromSplit(this.#observer.entriesUpTo?.(inheritedFrom(members) ?? group, index, term) ?? []);
@@ -178,4 +181,10 @@ export class ReplicaTracker {
       replica.isRemoved = isRemoved; // recovery shows whether the removal was durable
     }
   }
+}
+
+/** Returns whether an earlier crash has erased the replica, and its split has created it again. */
+function isErasedChild({ image }: TrackedReplica, { conf, confIndex, lastIndex }: GroupRecovery): boolean {
+  if (image.hardState.term > 0 || image.log.length > 0 || conf === undefined) return false;
+  return decodeGroupConf(conf).isInherited === true && lastIndex > 0 && lastIndex === confIndex;
 }
