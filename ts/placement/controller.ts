@@ -91,7 +91,7 @@ export class PlacementController {
     return this.#moves.targetsOf(group);
   }
 
-  /** Returns whether the last plan has left the shard on a departing node, because no other node has room for it. */
+  /** Returns whether the last plan has left the shard on a departing node, because too few others have room for it. */
   isWaitingForRoom(group: number): boolean {
     return this.#moves.waitingForRoom.has(group);
   }

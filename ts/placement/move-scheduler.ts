@@ -20,7 +20,7 @@ interface Move {
 }
 
 export class MoveScheduler {
-  /** The groups for whose departing replica the last plan has found no node with enough room. */
+  /** The groups that stay on a departing node in the last plan, because too few other nodes have room for them. */
   waitingForRoom: ReadonlySet<number> = new Set();
   readonly #overrides: PlacementOverrides;
   readonly #isDamaged: (node: number) => boolean;
@@ -53,15 +53,13 @@ export class MoveScheduler {
     nowMs: number,
     smallShardBytes?: number,
   ): ControlMessage[] {
-    this.#removeObsolete(nodes, shards, replicationFactor);
+    this.#removeObsolete(nodes, shards);
     // After a split, the leader assignments of the new shards are stored only with the next load report.
     const inherited = assignmentsAfterSplits(shards, this.#overrides.leadersByLoad);
-    const planShards = shards.map((shard) => {
-      const { group, nodes: currentNodes, bytes, leader, verdict } = shard;
-      const defaultPin = isPinnedByDispute(shard, replicationFactor) ? currentNodes : null;
+    const planShards = shards.map(({ group, nodes: currentNodes, bytes, leader, verdict }) => {
       // The planner must keep a `pinned` shard on those nodes. An active move counts as a pin, so that it is not
       // redirected.
-      const pinned = this.#activeMoves.get(group)?.to ?? this.#overrides.pinnedNodes.get(group) ?? defaultPin;
+      const pinned = this.#activeMoves.get(group)?.to ?? this.#overrides.pinnedNodes.get(group) ?? null;
       return {
         group,
         nodes: currentNodes,
@@ -71,6 +69,7 @@ export class MoveScheduler {
         preferredLeader: this.#overrides.preferredLeaders.get(group),
         leaderByLoad: (inherited.get(group) ?? this.#overrides.leadersByLoad.get(group))?.node,
         diverged: verdict?.diverged,
+        isDisputed: verdict?.isDisputed,
       };
     });
     const { placements, leaders, waitingForRoom } = planWithinRoom(nodes, shards, (usable) =>
@@ -91,19 +90,20 @@ export class MoveScheduler {
   }
 
   /**
-   * Removes the moves that have completed, those with a target node that is leaving the cluster, and those that a
-   * dispute would have prevented.
+   * Removes the moves that have completed, and those with a target node that is leaving the cluster. In a dispute, also
+   * removes a move that would delete a replica by the planner's own choice.
    */
-  #removeObsolete(nodes: readonly PlanNode[], shards: readonly ShardDescriptor[], replicationFactor: number): void {
+  #removeObsolete(nodes: readonly PlanNode[], shards: readonly ShardDescriptor[]): void {
     const isRemaining = (id: number): boolean => nodes.some((node) => node.id === id && node.remainsInCluster);
-    for (const shard of shards) {
-      const { group, nodes: currentNodes, learners } = shard;
+    for (const { group, nodes: currentNodes, learners, verdict } of shards) {
       const to = this.targetsOf(group);
       if (to === undefined) continue;
       const isComplete = learners.length === 0 && areSameNodes(currentNodes, to);
-      const isOptional = currentNodes.every(isRemaining) && this.#overrides.pinnedNodes.get(group) === undefined;
-      if (isComplete || !to.every(isRemaining) || (isOptional && isPinnedByDispute(shard, replicationFactor)))
-        this.cancel(group);
+      const deletesDisputedReplica =
+        verdict?.isDisputed === true &&
+        this.#overrides.pinnedNodes.get(group) === undefined &&
+        currentNodes.some((id) => isRemaining(id) && !to.includes(id));
+      if (isComplete || !to.every(isRemaining) || deletesDisputedReplica) this.cancel(group);
     }
   }
 
@@ -139,8 +139,8 @@ export class MoveScheduler {
   }
 
   /**
-   * A damaged node takes no new replica, and completes no new quorum, until its store is rebuilt. That may in turn wait
-   * for another shard to move.
+   * Until its store is rebuilt, a damaged node takes no new replica, and does not count towards the quorum of the new
+   * voters. The rebuild may in turn be blocked until another shard has moved.
    */
   #waitsForDamagedNode(group: number, to: readonly number[], shards: readonly ShardDescriptor[]): boolean {
     const damaged = to.filter((id) => this.#isDamaged(id));
@@ -186,11 +186,6 @@ export class MoveScheduler {
   }
 }
 
-/** A move copies the leader's data and deletes another replica, which in a dispute may have the only correct data. */
-function isPinnedByDispute({ verdict, nodes }: ShardDescriptor, replicationFactor: number): boolean {
-  return verdict?.isDisputed === true && nodes.length >= replicationFactor;
-}
-
 /** A shard's size is an estimate, so a new replica needs somewhat more room. */
 export const SHARD_SIZE_MARGIN = 1.2;
 
@@ -202,35 +197,47 @@ export function hasRoomForShard(
   return nodes.includes(id) || roomBytes > (learners.includes(id) ? 0 : SHARD_SIZE_MARGIN * bytes);
 }
 
-/** Like `planAroundFullNodes`, but a lack of room takes no replica from a shard. Such a shard stays where it is. */
+/**
+ * Plans the placement within the nodes' room. A shard that would have fewer replicas for lack of room stays where it
+ * is, unless the operator has forced the removal of the nodes that it leaves.
+ */
 function planWithinRoom(
   nodes: readonly PlanNode[],
   shards: readonly ShardDescriptor[],
   planFor: (nodes: readonly PlanNode[]) => Plan,
 ): Plan & { readonly waitingForRoom: ReadonlySet<number> } {
   const ideal = planFor(nodes);
-  const plan = planAroundFullNodes(ideal, nodes, shards, planFor);
+  const plan = replanWithoutFullNodes(ideal, nodes, shards, planFor);
   const placements = new Map(plan.placements);
   const waitingForRoom = new Set<number>();
+  const isRemovalForced = (id: number): boolean => nodes.some((node) => node.id === id && node.isRemovalForced);
   for (const shard of shards) {
     const { group, nodes: current } = shard;
-    const wanted = ideal.placements.get(group) ?? current;
-    if ((placements.get(group) ?? current).length >= Math.min(wanted.length, current.length)) continue;
-    // A node that is too full for one shard may still have room for this one.
-    if (nodes.every((node) => !wanted.includes(node.id) || hasRoomForShard(node, shard))) placements.set(group, wanted);
-    else {
-      placements.delete(group);
-      waitingForRoom.add(group);
-    }
+    const planned = placements.get(group) ?? current;
+    const count = Math.min((ideal.placements.get(group) ?? current).length, current.length);
+    if (planned.length >= count) continue;
+    const to = [...new Set([...planned, ...nodesWithRoomFor(shard, nodes)])].slice(0, count);
+    const mustWait = to.length < count && !current.every((id) => to.includes(id) || isRemovalForced(id));
+    if (mustWait) waitingForRoom.add(group);
+    if (mustWait || areSameNodes(to, current)) placements.delete(group);
+    else placements.set(group, to);
   }
   return { ...plan, placements, waitingForRoom };
+}
+
+/** Lists the shard's remaining nodes first. Another node may have room for it although it has none for a larger shard. */
+function nodesWithRoomFor(shard: ShardDescriptor, nodes: readonly PlanNode[]): number[] {
+  const remaining = nodes.filter(({ remainsInCluster }) => remainsInCluster);
+  const current = remaining.filter(({ id }) => shard.nodes.includes(id));
+  const others = remaining.filter((node) => node.isHealthy && hasRoomForShard(node, shard));
+  return [...current, ...others].map(({ id }) => id);
 }
 
 /**
  * Plans again without the nodes that `plan` gives a shard for which they have no room. Other full nodes still take
  * part, so that balancing can move replicas off them.
  */
-function planAroundFullNodes(
+function replanWithoutFullNodes(
   plan: Plan,
   nodes: readonly PlanNode[],
   shards: readonly ShardDescriptor[],
@@ -242,5 +249,5 @@ function planAroundFullNodes(
     shards.some((shard) => plan.placements.get(shard.group)?.includes(node.id) && !hasRoomForShard(node, shard));
   if (!nodes.some(isOverfilled)) return plan;
   const usable = nodes.map((node) => (isOverfilled(node) ? { ...node, lacksRoom: true } : node));
-  return planAroundFullNodes(planFor(usable), usable, shards, planFor);
+  return replanWithoutFullNodes(planFor(usable), usable, shards, planFor);
 }

@@ -18,6 +18,8 @@ export interface PlanNode {
   readonly remainsInCluster: boolean;
   /** True if the node is decommissioning without force; see `pauseUnsafeDrains`. */
   readonly drainsOnlyIfSafe?: boolean;
+  /** True if the node is decommissioning with force. Its replicas are then removed even without a replacement. */
+  readonly isRemovalForced?: boolean;
   /** Whether the node may receive more replicas. False if it is unreachable, or its disk was recently full or slow. */
   readonly isHealthy: boolean;
   /** True if a first plan gave the node a shard for which it has no room. It then receives no replicas. */
@@ -50,6 +52,8 @@ export interface PlanShard {
   readonly preferredLeader?: number | undefined;
   /** The node that should lead to relieve a saturated one (leader-load.ts). `preferredLeader` takes precedence. */
   readonly leaderByLoad?: number | undefined;
+  /** True if the replicas disagree. Any of them may have the only correct data, so none is moved or removed by choice. */
+  readonly isDisputed?: boolean | undefined;
   /** The nodes whose replica has diverged. A diverged replica must not lead, and is the first to be removed. */
   readonly diverged?: readonly number[] | undefined;
 }

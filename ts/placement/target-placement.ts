@@ -29,7 +29,8 @@ export class TargetPlacement {
   /** The nodes that have a replica now and are not leaving the cluster. */
   readonly currentNodes: readonly CandidateNode[];
   /**
-   * The nodes that must have a replica: the usable nodes to which the shard is pinned, or else its preferred leader.
+   * The nodes that must have a replica: the usable nodes to which the shard is pinned. Without a pin, they are its
+   * current nodes in a dispute, and otherwise its preferred leader.
    */
   readonly requiredNodes: readonly CandidateNode[];
   /** The target number of replicas. */
@@ -42,7 +43,7 @@ export class TargetPlacement {
     this.currentNodes = usableNodes.find(shard.nodes);
     const requested =
       shard.pinned === null
-        ? this.currentNodes.filter(({ id }) => id === shard.preferredLeader)
+        ? this.currentNodes.filter(({ id }) => shard.isDisputed === true || id === shard.preferredLeader)
         : usableNodes.find(shard.pinned);
     this.requiredNodes = requested.filter((node) => node.isHealthy || this.currentNodes.includes(node));
     const isFullyPinned = this.requiredNodes.length > 0 && this.requiredNodes.length === new Set(shard.pinned).size;

@@ -44,12 +44,12 @@ test('moves whose new quorum needs a damaged node hold up no other move', () => 
   assert.deepEqual(movingGroups([1, 2, 3], [needsNode2, needsNode2, [3]], /* damagedNode */ 2), [2, 3, 4]);
 });
 
-/** Returns a function that plans for three replicas on four nodes, and returns the target nodes by group. */
+/** Returns a function that plans for three replicas on five nodes, of which node 5 is down unless it is changed, and returns the target nodes by group. */
 function createPlanner(changes: Readonly<Record<number, Partial<PlanNode>>>) {
   const overrides = { pinnedNodes: new Map(), preferredLeaders: new Map(), leadersByLoad: new Map() };
   const scheduler = new MoveScheduler(overrides as unknown as PlacementOverrides, () => false);
   const defaults = { machine: '', zone: '', remainsInCluster: true, isHealthy: true };
-  const nodes = [1, 2, 3, 4].map((id) => ({ id, ...defaults, ...changes[id] }));
+  const nodes = [1, 2, 3, 4, 5].map((id) => ({ id, ...defaults, ...(changes[id] ?? { isHealthy: id < 5 }) }));
   return (...shards: readonly Partial<ShardDescriptor>[]) => {
     const all = shards.map((shard, i) => ({ group: i + 2, nodes: [1, 2, 3], learners: [], bytes: 0, ...shard }));
     const commands = scheduler.nextCommands(nodes, all as ShardDescriptor[], /* replicationFactor */ 3, /* nowMs */ 0);
@@ -60,6 +60,24 @@ function createPlanner(changes: Readonly<Record<number, Partial<PlanNode>>>) {
 test('a shard keeps a departing replica while the only spare node has no room for it, and a smaller one moves', () => {
   const plan = createPlanner({ 3: { remainsInCluster: false }, 4: { roomBytes: 500 } });
   assert.deepEqual(plan({ bytes: 1_000 }, { bytes: 100 }), { 3: [1, 2, 4] });
+});
+
+for (const [roomy, full] of [
+  [4, 5],
+  [5, 4],
+] as const)
+  test(`a small shard moves to node ${roomy}, although both spare nodes are too full for a large one`, () => {
+    const plan = createPlanner({
+      3: { remainsInCluster: false },
+      [roomy]: { roomBytes: 500 },
+      [full]: { roomBytes: 10 },
+    });
+    assert.deepEqual(plan({ bytes: 1_000 }, { bytes: 100 }), { 3: [1, 2, roomy] });
+  });
+
+test('a forced removal does not wait for room', () => {
+  const plan = createPlanner({ 3: { remainsInCluster: false, isRemovalForced: true }, 4: { roomBytes: 500 } });
+  assert.deepEqual(plan({ bytes: 1_000 }), { 2: [1, 2] });
 });
 
 const DISPUTED = { learners: [4], verdict: { checkedAtMs: 1, diverged: [], isDisputed: true } };
@@ -73,4 +91,16 @@ test('a dispute ends a move for balance that has already begun', () => {
 test('a dispute does not end the replacement of a departing replica', () => {
   const plan = createPlanner({ 3: { remainsInCluster: false } });
   assert.deepEqual([plan({}), plan(DISPUTED)], [{ 2: [1, 2, 4] }, { 2: [1, 2, 4] }]);
+});
+
+test('disputed shards with too few replicas gain one, and lose none for balance', () => {
+  const shard = { ...DISPUTED, nodes: [1, 2], learners: [] };
+  const targets = Object.values(createPlanner({ 5: {} })(shard, shard));
+  assert.deepEqual(
+    targets.map((nodes) => [nodes.length, ...nodes.slice(0, 2)]),
+    [
+      [3, 1, 2],
+      [3, 1, 2],
+    ],
+  );
 });

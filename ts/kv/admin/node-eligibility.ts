@@ -57,6 +57,7 @@ export function describeNodes(deps: EligibilityDeps & NodeDeps<'limits'>, replic
       zone,
       remainsInCluster,
       drainsOnlyIfSafe: !shouldBeReplaced && removal?.force === false,
+      isRemovalForced: removal?.force === true,
       isHealthy: eligible.has(id),
       // Rounded, because each change causes a new plan.
       roomBytes: Number(cluster.nodeReports.roomBytesOf(id).toPrecision(2)),

@@ -142,7 +142,7 @@ export class PlacementHandler {
       return `${TIMEOUT_PREFIX}: the network or disk of node ${request.node} is, or recently was, too slow for a leader. Run eraft doctor`;
     const moveTargets = this.#controller.moveTargetsOf(shard);
     if (request.type === 'lead' && moveTargets !== undefined)
-      return `${TIMEOUT_PREFIX}: shard ${shard} keeps its leader until it has moved to ${formatIdList('node', moveTargets)}. Run eraft doctor, or move it to other nodes`;
+      return `${TIMEOUT_PREFIX}: shard ${shard} keeps its leader until it has moved to ${formatIdList('node', moveTargets)}. Run eraft doctor, or move the shard to other nodes`;
     const nodes = request.type === 'move' ? request.nodes : [request.node];
     const full = nodes.find((id) => {
       const roomBytes = cluster.nodeReports.roomBytesOf(id);
@@ -191,7 +191,10 @@ export class PlacementHandler {
 
   #describeLackOfRoom(shards: readonly ShardDescriptor[]): string | undefined {
     const shard = shards.find(({ group }) => this.#controller.isWaitingForRoom(group));
-    return shard && `no other node has room for shard ${shard.group}. Free some disk space, or add a node`;
+    return (
+      shard &&
+      `too few other nodes have room for shard ${shard.group}. Free some disk space, add a node, or use --force`
+    );
   }
 
   tick(now: number): void {
