@@ -172,14 +172,14 @@ export function assertNeedsNoDamagedMember(conf: GroupConf, next: GroupConf, vie
   if (keepsQuorum && keepsCopy) return;
   throw new EraftError(
     'ERAFT_BAD_REQUEST',
-    `nothing was changed, because too few intact replicas would be available, with damaged data on ${formatIdList('node', damaged.map(nodeOf))}. Run eraft doctor, and wait for the rebuild`,
+    `the members cannot change now, because too few intact replicas would be available, with damaged data on ${formatIdList('node', damaged.map(nodeOf))}. Run eraft doctor, and wait for the rebuild`,
   );
 }
 
 /** Promotes caught-up learners if the group has too few voters. A promotion always leaves an odd number of voters. */
 export function promoteLearners(conf: GroupConf, view: MemberView): GroupConf {
   const voters = membersWithRole(conf, ROLE.voter);
-  const learners = promotableLearners(conf, view).filter((id) => !isDiverged(conf, id));
+  const learners = promotableLearners(conf, view).filter((id) => !isDiverged(conf, id) && !view.isDamaged?.(id));
   const maxVoters = Math.min(conf.voters, voters.length + learners.length);
   const targetVoters = maxVoters % 2 === 1 ? maxVoters : maxVoters - 1;
   if (targetVoters <= voters.length) return conf;
