@@ -185,8 +185,8 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#membership = membership;
     this.changes = new MembershipChanges(groupId);
     const isUsableSource = (id: ReplicaId) => this.damage.isUsableSource(id);
-    const isOnlyDiverged = (id: ReplicaId) => this.damage.isOnlyDiverged(id);
-    this.removalGuard = new RemovalGuard({ groupId, confirmations, isUsableSource, isOnlyDiverged });
+    const isDivergedButUndamaged = (id: ReplicaId) => this.damage.isDivergedButUndamaged(id);
+    this.removalGuard = new RemovalGuard({ groupId, confirmations, isUsableSource, isDivergedButUndamaged });
     this.#confEntries = this.#createConfEntries(init);
 
     const tickMs = times.heartbeatIntervalMs / TICKS_PER_HEARTBEAT;

@@ -38,7 +38,7 @@ export class IntactQuorumIsKept implements Invariant {
     if (last?.term !== term || !conf.isJoint) return;
     // A diverged voter confirms nothing, so the leader can only take it for undamaged.
     const mayBeIntact = (voter: number): boolean =>
-      (this.#damagedSince.get(voter) ?? event) >= last.event || runningReplica.damage.isOnlyDiverged(voter);
+      (this.#damagedSince.get(voter) ?? event) >= last.event || runningReplica.damage.isDivergedButUndamaged(voter);
     if (new Majority(conf.voters).voteResult(mayBeIntact) === 'won') return;
     const change = `voters ${conf.outgoing} to ${conf.voters}`;
     this.#context.fail('IntactQuorumIsKept', `leader ${node.id} changes the ${change}, which need a damaged one`);

@@ -131,7 +131,7 @@ export class ReplicaDamage {
   }
 
   /** True for a connected member that has diverged, and reports no damage. */
-  isOnlyDiverged(member: ReplicaId): boolean {
+  isDivergedButUndamaged(member: ReplicaId): boolean {
     const { raft, isConnected, isDiverged } = this.#options;
     return isDiverged(member) && !this.affects(member) && (member === raft.id || isConnected(member));
   }

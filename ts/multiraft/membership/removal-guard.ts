@@ -14,7 +14,7 @@ interface RemovalGuardOptions {
   /** False for a member that is known to be damaged, to have diverged, or to be about to discard its store. */
   readonly isUsableSource: (member: ReplicaId) => boolean;
   /** True for a connected member that has diverged, and reports no damage. */
-  readonly isOnlyDiverged: (member: ReplicaId) => boolean;
+  readonly isDivergedButUndamaged: (member: ReplicaId) => boolean;
 }
 
 /** The wait for the confirmations that one configuration entry needs. */
@@ -63,13 +63,14 @@ export class RemovalGuard {
 
   /**
    * Returns whether a majority of the new voters have confirmed their copies. A damaged voter can stop taking entries
-   * until it is rebuilt, and its rebuild can wait for a commit, so a quorum that needs it may be lost for good. A
-   * diverged voter confirms nothing, but counts: it takes entries, and its rebuild can wait for a change of the voters.
+   * until it is rebuilt, and its rebuild may be blocked until a commit, so a quorum that needs it may be lost for good.
+   * A diverged voter counts without a confirmation: it takes entries, and its rebuild may be blocked until this change.
    */
   #hasConfirmedQuorum({ confirmations }: Step, voters: readonly ReplicaId[]): boolean {
-    const { groupId, isUsableSource, isOnlyDiverged } = this.#options;
+    const { groupId, isUsableSource, isDivergedButUndamaged } = this.#options;
     const confirmed = confirmations.coveringLocalRange(groupId).map(({ replica }) => replica);
-    const counts = (voter: ReplicaId) => (confirmed.includes(voter) && isUsableSource(voter)) || isOnlyDiverged(voter);
+    const counts = (voter: ReplicaId) =>
+      (confirmed.includes(voter) && isUsableSource(voter)) || isDivergedButUndamaged(voter);
     return new Majority(voters).voteResult(counts) === 'won';
   }
 
