@@ -19,6 +19,9 @@ interface Move {
   readonly initialRoom: ReadonlyMap<number, number | undefined>;
 }
 
+/** Plans all shards, or only one, on the given nodes. */
+type Planner = (nodes: readonly PlanNode[], onlyGroup?: number) => Plan;
+
 export class MoveScheduler {
   /** The groups that stay on a departing node in the last plan, because too few other nodes have room for them. */
   waitingForRoom: ReadonlySet<number> = new Set();
@@ -72,9 +75,11 @@ export class MoveScheduler {
         isDisputed: verdict?.isDisputed,
       };
     });
-    const { placements, leaders, waitingForRoom } = planWithinRoom(nodes, shards, (usable) =>
-      planPlacement(usable, planShards, replicationFactor, smallShardBytes),
-    );
+    const planFor: Planner = (usable, onlyGroup) => {
+      const selected = onlyGroup === undefined ? planShards : planShards.filter(({ group }) => group === onlyGroup);
+      return planPlacement(usable, selected, replicationFactor, smallShardBytes);
+    };
+    const { placements, leaders, waitingForRoom } = planWithinRoom(nodes, shards, planFor);
     this.waitingForRoom = waitingForRoom;
     this.#startMoves(placements, nodes, shards, nowMs);
     const commands: ControlMessage[] = [];
@@ -199,12 +204,12 @@ export function hasRoomForShard(
 
 /**
  * Plans the placement within the nodes' room. A shard that would have fewer replicas for lack of room stays where it
- * is, unless the operator has forced the removal of the nodes that it leaves.
+ * is, unless the operator has forced the removal of one of its nodes.
  */
 function planWithinRoom(
   nodes: readonly PlanNode[],
   shards: readonly ShardDescriptor[],
-  planFor: (nodes: readonly PlanNode[]) => Plan,
+  planFor: Planner,
 ): Plan & { readonly waitingForRoom: ReadonlySet<number> } {
   const ideal = planFor(nodes);
   const plan = replanWithoutFullNodes(ideal, nodes, shards, planFor);
@@ -213,24 +218,18 @@ function planWithinRoom(
   const isRemovalForced = (id: number): boolean => nodes.some((node) => node.id === id && node.isRemovalForced);
   for (const shard of shards) {
     const { group, nodes: current } = shard;
-    const planned = placements.get(group) ?? current;
-    const count = Math.min((ideal.placements.get(group) ?? current).length, current.length);
-    if (planned.length >= count) continue;
-    const to = [...new Set([...planned, ...nodesWithRoomFor(shard, nodes)])].slice(0, count);
-    const mustWait = to.length < count && !current.every((id) => to.includes(id) || isRemovalForced(id));
+    const nodesIn = (each: Plan): readonly number[] => each.placements.get(group) ?? current;
+    const count = Math.min(nodesIn(ideal).length, current.length);
+    if (nodesIn(plan).length >= count) continue;
+    // A node that is too full for a larger shard may still have room for this one.
+    const usable = nodes.map((node) => ({ ...node, lacksRoom: !hasRoomForShard(node, shard) }));
+    const to = nodesIn(planFor(usable, group));
+    const mustWait = to.length < count && !current.some(isRemovalForced);
     if (mustWait) waitingForRoom.add(group);
     if (mustWait || areSameNodes(to, current)) placements.delete(group);
     else placements.set(group, to);
   }
   return { ...plan, placements, waitingForRoom };
-}
-
-/** Lists the shard's remaining nodes first. Another node may have room for it although it has none for a larger shard. */
-function nodesWithRoomFor(shard: ShardDescriptor, nodes: readonly PlanNode[]): number[] {
-  const remaining = nodes.filter(({ remainsInCluster }) => remainsInCluster);
-  const current = remaining.filter(({ id }) => shard.nodes.includes(id));
-  const others = remaining.filter((node) => node.isHealthy && hasRoomForShard(node, shard));
-  return [...current, ...others].map(({ id }) => id);
 }
 
 /**
@@ -241,7 +240,7 @@ function replanWithoutFullNodes(
   plan: Plan,
   nodes: readonly PlanNode[],
   shards: readonly ShardDescriptor[],
-  planFor: (nodes: readonly PlanNode[]) => Plan,
+  planFor: Planner,
 ): Plan {
   const isOverfilled = (node: PlanNode): boolean =>
     node.isHealthy &&

@@ -80,6 +80,22 @@ test('a forced removal does not wait for room', () => {
   assert.deepEqual(plan({ bytes: 1_000 }), { 2: [1, 2] });
 });
 
+test('a forced removal does not wait for room for the replica of another departing node either', () => {
+  const departing = { 2: { remainsInCluster: false }, 3: { remainsInCluster: false, isRemovalForced: true } };
+  assert.deepEqual(createPlanner({ ...departing, 5: { roomBytes: 500 } })({ bytes: 1_000 }), { 2: [1, 4] });
+});
+
+test('a small shard keeps its three zones, although both spare nodes are too full for a large one', () => {
+  const plan = createPlanner({
+    1: { zone: 'a' },
+    2: { zone: 'b' },
+    3: { zone: 'c', remainsInCluster: false },
+    4: { zone: 'a', roomBytes: 500 },
+    5: { zone: 'c', roomBytes: 500 },
+  });
+  assert.deepEqual(plan({ bytes: 1_000 }, { bytes: 100 }), { 3: [1, 2, 5] });
+});
+
 const DISPUTED = { learners: [4], verdict: { checkedAtMs: 1, diverged: [], isDisputed: true } };
 
 test('a dispute ends a move for balance that has already begun', () => {
