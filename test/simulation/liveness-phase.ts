@@ -146,7 +146,10 @@ export class LivenessPhase {
     else if (supervisor.expectedFailures.needsCrash(node)) supervisor.killAndRestart(node, 'power', RESTART_MS);
   }
 
-  /** Waits until each group is available, or has an accepted cause not to be. Returns those causes. */
+  /**
+   * Waits until each group is available, or has an accepted cause not to be. Returns those causes. A group that has no
+   * quorum of intact stores even with all nodes up usually recovers too, but that is not promised.
+   */
   async #awaitAvailability(): Promise<ReadonlySet<UnavailabilityCause | undefined>> {
     const { cluster, faultBudget, stepper, supervisor, trace, report } = this.#deps;
     const unavailable = () => new Availability(this.#availabilityDeps).unavailable;
@@ -156,9 +159,16 @@ export class LivenessPhase {
       supervisor.keptDown.includes(node)
         ? !node.running
         : node.running || !node.hasBeenMember || faultBudget().isLost(node);
+    const isBeyondPromise = (): boolean =>
+      supervisor.keptDown.length === 0 &&
+      cluster.nodes.every(isSettled) &&
+      this.#deps
+        .checker()
+        .groups.every((group) => !unexplained().includes(group.group) || !this.#deps.copies.hasIntactQuorum(group));
     await stepper.runUntil(
       () => `groups [${unexplained()}] to become available, with an intact copy and a quorum of intact logs`,
       () => cluster.nodes.every(isSettled) && unexplained().length === 0,
+      isBeyondPromise,
     );
     for (const { group, cause } of unavailable()) {
       trace.log(`group ${group} stays unavailable: ${cause}`);

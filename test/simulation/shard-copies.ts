@@ -20,6 +20,8 @@ export interface ShardCopiesDeps {
   readonly groups: () => readonly GroupChecker[];
   /** Returns whether a wiped disk has destroyed the group's quorum. */
   readonly isShardLost: (group: number) => boolean;
+  /** Returns whether the node has lost its disk or a part of its log. */
+  readonly isLost: (node: SimulatedNode) => boolean;
   readonly withdrawDamage: (node: SimulatedNode) => void;
   readonly fail: (invariant: string, message: string) => void;
 }
@@ -64,6 +66,14 @@ export class ShardCopies {
     return [committed && new RaftConfiguration(confStateOf(committed)), latest?.latestConf].flatMap(
       (conf) => conf ?? [],
     );
+  }
+
+  /** Returns whether the voters that run with an intact log and store are a quorum. A full disk is not damage. */
+  hasIntactQuorum(group: GroupChecker): boolean {
+    const isIntact = (node: SimulatedNode): boolean =>
+      node.running && !this.#deps.isLost(node) && !node.storeCondition.hasFailed;
+    const intact = this.#deps.nodes().flatMap((node) => (isIntact(node) ? node.id : []));
+    return this.activeConfsOf(group).every((conf) => conf.voteResult((id) => intact.includes(nodeOf(id))) === 'won');
   }
 
   /** Returns the nodes in the newest committed configuration. */

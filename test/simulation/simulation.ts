@@ -422,6 +422,7 @@ export class Simulation implements SimulationContext {
       nodes: () => this.nodes,
       groups: () => this.checker.groups,
       isShardLost: (group) => this.faultBudget.isShardLost(group),
+      isLost: (node) => this.faultBudget.isLost(node),
       withdrawDamage: (node) => this.#withdrawDamage(node),
       fail: (invariant, message) => this.checker.fail(invariant, message),
     });

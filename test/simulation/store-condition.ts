@@ -14,6 +14,8 @@ export class StoreCondition {
   /** Whether the store has injected damage. */
   hasDamagedFile = false;
   hasDiscardedSinceDamage = false;
+  /** True from injected damage until the store is intact again. False while a store is replaced for lack of space. */
+  hasFailed = false;
   #isDiscardPending = false;
 
   /** Whether the node has noticed the damage, and has not begun to discard the store yet. */
@@ -28,6 +30,7 @@ export class StoreCondition {
 
   onDamaged(damage: StoreDamage | undefined): void {
     this.hasDamagedFile = damage !== undefined;
+    this.hasFailed ||= this.hasDamagedFile;
     this.hasDiscardedSinceDamage = false;
     this.phase = damage === undefined ? 'intact' : damage === 'manifest' ? 'unopenable' : 'unnoticed';
   }
@@ -58,5 +61,6 @@ export class StoreCondition {
       if (this.hasDiscardedSinceDamage) this.hasDamagedFile = false;
       this.phase = 'rebuilding';
     } else if (this.phase !== 'unopenable') this.phase = this.hasDamagedFile ? 'unnoticed' : 'intact';
+    if (this.phase === 'intact') this.hasFailed = false;
   }
 }

@@ -54,16 +54,20 @@ export class TimeStepper {
 
   /**
    * Advances time until `condition` holds. Call it only while no faults are injected: if `livenessTimeoutMs` passes
-   * first, it rejects with a liveness `Violation`.
+   * first, it rejects with a liveness `Violation`, or with `RecoveryNotPromised` if `isBeyondPromise` holds then.
    */
-  async runUntil(description: string | (() => string), condition: () => boolean): Promise<void> {
+  async runUntil(
+    description: string | (() => string),
+    condition: () => boolean,
+    isBeyondPromise = () => false,
+  ): Promise<void> {
     const end = this.#time.now() + this.#livenessTimeoutMs;
     while (!condition()) {
-      if (this.#time.now() > end)
-        throw new Violation(
-          'Liveness',
-          `timed out after ${this.#livenessTimeoutMs} ms without faults, waiting for ${typeof description === 'string' ? description : description()}`,
-        );
+      if (this.#time.now() > end) {
+        const awaited = typeof description === 'string' ? description : description();
+        const message = `timed out after ${this.#livenessTimeoutMs} ms without faults, waiting for ${awaited}`;
+        throw isBeyondPromise() ? new RecoveryNotPromised(message) : new Violation('Liveness', message);
+      }
       await this.runFor(POLL_MS);
     }
   }

@@ -190,19 +190,13 @@ export class DivergenceRepairer {
     this.#blockedSince.delete(group);
     if (!sim.isHealed || !this.#verdictOf(group).isDisputed) return;
     const needed = checker().groups.filter((each) => each === group || each.group === META_GROUP);
-    if (needed.every((each) => this.#hasIntactQuorum(each))) return;
+    if (needed.every((each) => this.#deps.copies.hasIntactQuorum(each))) return;
     if (sim.now() - since < BLOCKED_MS_MAX) {
       this.#blockedSince.set(group, since);
       return;
     }
     this.#blockedSince.clear();
     sim.enqueueTask(() => Promise.reject(new RecoveryNotPromised(`group ${group.group} is disputed`)));
-  }
-
-  #hasIntactQuorum(group: GroupChecker): boolean {
-    const intact = this.#membersOf(group).filter(({ node }) => node.running && node.storeCondition.phase === 'intact');
-    const isIntact = (voter: number): boolean => intact.some(({ id }) => id === voter);
-    return this.#deps.copies.activeConfsOf(group).every((conf) => conf.voteResult(isIntact) === 'won');
   }
 
   get phases(): ActivePhase[] {
