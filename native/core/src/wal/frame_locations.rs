@@ -71,8 +71,10 @@ fn oldest_needed_segment(fs: &dyn FileSystem, file: &Path) -> Result<u64, WalErr
     let mut scanner = FrameScanner::new(&bytes, header);
     let mut oldest = 0;
     while let Some(frame) = scanner.next_frame() {
-        if frame.header.kind == FrameKind::Checkpoint {
-            oldest = oldest_segment_in(frame.items).unwrap_or(oldest);
+        match frame.header.kind {
+            FrameKind::Checkpoint => oldest = oldest_segment_in(frame.items).unwrap_or(oldest),
+            FrameKind::Seal => break,
+            _ => {}
         }
     }
     Ok(oldest)
