@@ -90,17 +90,30 @@ test('shard rebuild returns when the damaged node has been rebuilt', async () =>
   assert.equal((await harness.runUntilDone(harness.cluster.rebuild(1, 3))).check.outcome, 'consistent');
 });
 
+/** Gives each replica other data, and then damages the store of node 2. */
+async function disputeAndDamage(harness: ShardedHarness): Promise<void> {
+  for (const id of [2, 3]) {
+    harness.sim.node(id).hasAlteredData = true;
+    harness.sim.node(id).storage?.alterValue(META_GROUP, id === 2 ? '1' : '7');
+  }
+  assert.equal((await harness.runUntilDone(harness.cluster.check()))[0]?.outcome, 'disputed');
+  damageAndRead(harness, 2);
+  await harness.runFor(LONG_WAIT_MS);
+  assert.equal(replicaOf(harness, 2).damage.state.kind, 'damaged');
+}
+
+test('in a dispute, a rebuild of a damaged node without a source is refused, and blocks no other request', async () => {
+  await using harness = await open(6390);
+  await disputeAndDamage(harness);
+  await assert.rejects(harness.runUntilDone(harness.cluster.rebuild(META_GROUP, 2)), { code: 'ERAFT_BAD_REQUEST' });
+  for (const node of [3, 2]) await harness.runUntilDone(harness.cluster.rebuild(META_GROUP, node, { from: 1 }));
+  assert.equal((await harness.runUntilDone(harness.cluster.check()))[0]?.outcome, 'consistent');
+});
+
 for (const leader of [1, 3])
   test(`in a dispute, a damaged store is kept until the operator names its source, and node ${leader} leads next`, async () => {
     await using harness = await open(6390);
-    for (const id of [2, 3]) {
-      harness.sim.node(id).hasAlteredData = true;
-      harness.sim.node(id).storage?.alterValue(META_GROUP, id === 2 ? '1' : '7');
-    }
-    assert.equal((await harness.runUntilDone(harness.cluster.check()))[0]?.outcome, 'disputed');
-    damageAndRead(harness, 2);
-    await harness.runFor(LONG_WAIT_MS);
-    assert.equal(replicaOf(harness, 2).damage.state.kind, 'damaged');
+    await disputeAndDamage(harness);
     const rebuilt = harness.cluster.rebuild(META_GROUP, 2, { from: 1 });
     await harness.runFor(50);
     if (leader === 3) replicaOf(harness, 1).transferLeadership(replicaOf(harness, 3).replicaId);

@@ -183,14 +183,15 @@ export class Procedure {
       while (this.#replica.transferee !== 0) yield;
       throw rebuildError(shard, node, `the trusted node ${from} cannot take over the leadership. Run eraft doctor`);
     }
-    if (this.#replica.damage.noticeOf(member) !== undefined) return yield* this.#awaitStoreRepair(member);
-    if (!isSuspect) return check;
-    if (from === undefined && !isConfirmed(check, leader))
+    // In a dispute, a damaged store is not replaced without `from` either. Waiting would block all other requests.
+    if (isSuspect && from === undefined && !isConfirmed(check, leader))
       throw rebuildError(
         shard,
         node,
         `the other replicas do not confirm the data of the leader, node ${leader}. Start the nodes that are down. If that does not help, make the node that you trust the leader, and name it with --from`,
       );
+    if (this.#replica.damage.noticeOf(member) !== undefined) return yield* this.#awaitStoreRepair(member);
+    if (!isSuspect) return check;
     if (this.archive === undefined) {
       const [task] = yield* this.#runTasks('archive', [member], /* index */ 0, () => true);
       if (task?.status.kind !== 'archived')
