@@ -110,6 +110,15 @@ test('in a dispute, a rebuild of a damaged node without a source is refused, and
   assert.equal((await harness.runUntilDone(harness.cluster.check()))[0]?.outcome, 'consistent');
 });
 
+test('in a dispute, a rebuild without a source does not disturb a running one that has a source', async () => {
+  await using harness = await open(6390);
+  await disputeAndDamage(harness);
+  const withSource = harness.cluster.rebuild(META_GROUP, 2, { from: 1 });
+  await harness.runFor(100);
+  await harness.runUntilDone(Promise.all([withSource, harness.cluster.rebuild(META_GROUP, 2)]));
+  assert.equal(damageOf(harness, 2), undefined);
+});
+
 for (const leader of [1, 3])
   test(`in a dispute, a damaged store is kept until the operator names its source, and node ${leader} leads next`, async () => {
     await using harness = await open(6390);

@@ -148,7 +148,7 @@ export class ConsistencyChecker {
     const operation = current ?? this.#start(replica, request);
     if (current === undefined || canJoin(current, request)) operation.pollers.add(request.id);
     if (!operation.pollers.has(request.id)) {
-      this.#storeIfRebuild(replica, request);
+      this.#storeIfRebuild(operation, request);
       return {};
     }
     operation.lastPolledAt = this.#options.clock.now();
@@ -200,8 +200,9 @@ export class ConsistencyChecker {
   }
 
   /** Stores a rebuild that has to wait for another operation, which may take longer than its caller waits. */
-  #storeIfRebuild(replica: Replica, request: ConsistencyRequest): void {
-    if (request.type !== 'rebuild') return;
+  #storeIfRebuild({ replica, purpose }: Operation, request: ConsistencyRequest): void {
+    // A member has one stored rebuild, and a running one may depend on its `from`.
+    if (request.type !== 'rebuild' || (purpose.type === 'rebuild' && purpose.node === request.node)) return;
     // Each poll would add another copy to a queue that is not advancing, and fill it. A later poll stores the rebuild.
     if (!replica.changes.isEmpty) return;
     replica.changes.request(
