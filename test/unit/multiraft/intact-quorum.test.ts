@@ -93,3 +93,8 @@ test('a group whose quorum already needs a damaged voter can shrink to the intac
     propose({ voters: [1, 2, 3], damaged: [2], down: [3], change: { type: 'place', nodes } });
   assert.deepEqual([moveTo(1), moveTo(1, 2)], [[1], 'ERAFT_BAD_REQUEST']);
 });
+
+test('an intact learner replaces the only voter, although a damaged one comes first', () => {
+  const change = { type: 'remove', id: 1, force: true } as const;
+  assert.deepEqual(propose({ voters: [1], learners: [2, 3], damaged: [2], change }), [3]);
+});

@@ -179,7 +179,7 @@ export function assertNeedsNoDamagedMember(conf: GroupConf, next: GroupConf, vie
 /** Promotes caught-up learners if the group has too few voters. A promotion always leaves an odd number of voters. */
 export function promoteLearners(conf: GroupConf, view: MemberView): GroupConf {
   const voters = membersWithRole(conf, ROLE.voter);
-  const learners = promotableLearners(conf, view).filter((id) => !isDiverged(conf, id) && !view.isDamaged?.(id));
+  const learners = promotableLearners(conf, view).filter((id) => hasIntactData(conf, id, view));
   const maxVoters = Math.min(conf.voters, voters.length + learners.length);
   const targetVoters = maxVoters % 2 === 1 ? maxVoters : maxVoters - 1;
   if (targetVoters <= voters.length) return conf;
@@ -191,6 +191,10 @@ function promotableLearners(conf: GroupConf, view: MemberView): ReplicaId[] {
   return membersWithRole(conf, ROLE.learner).filter(
     (id) => view.isCaughtUp(id) && mayVote(view.labelsOf(id)) && !isDecommissioning(conf, id),
   );
+}
+
+function hasIntactData(conf: GroupConf, id: ReplicaId, view: MemberView): boolean {
+  return !isDiverged(conf, id) && !view.isDamaged?.(id);
 }
 
 /** Exchanges the roles of a voter and a learner. Does nothing if another change has altered either of them. */
@@ -351,8 +355,10 @@ function applyRemove(conf: GroupConf, id: ReplicaId, view: MemberView): GroupCon
   if (members.size === 0) {
     throw new EraftError('ERAFT_BAD_REQUEST', `cannot remove node ${id}: it is the only member`);
   }
-  // The node is the only voter, and the others are learners. The first one that has caught up replaces it.
-  const [replacement] = promotableLearners(conf, view).filter((other) => other !== id);
+  // The node is the only voter, and the others are learners. One that has caught up replaces it. If none of those is
+  // intact, the callers refuse the change with the reason.
+  const learners = promotableLearners(conf, view).filter((other) => other !== id);
+  const replacement = learners.find((other) => hasIntactData(conf, other, view)) ?? learners[0];
   if (replacement === undefined) return null;
   return withMemberField(withChangedMembers(conf, members), replacement, 'role', ROLE.voter);
 }
