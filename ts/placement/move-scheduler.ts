@@ -106,7 +106,7 @@ export class MoveScheduler {
       const isComplete = learners.length === 0 && areSameNodes(currentNodes, to);
       const deletesDisputedReplica =
         verdict?.isDisputed === true &&
-        this.#overrides.pinnedNodes.get(group) === undefined &&
+        !areSameNodes(this.#overrides.pinnedNodes.get(group) ?? [], to) &&
         currentNodes.some((id) => isRemaining(id) && !to.includes(id));
       if (isComplete || !to.every(isRemaining) || deletesDisputedReplica) this.cancel(group);
     }
@@ -203,8 +203,8 @@ export function hasRoomForShard(
 }
 
 /**
- * Plans the placement within the nodes' room. A shard that would have fewer replicas for lack of room stays where it
- * is, unless the operator has forced the removal of one of its nodes.
+ * Plans the placement within the nodes' room. A shard that would have fewer replicas for lack of room keeps those on
+ * departing nodes, except where the operator has forced the removal.
  */
 function planWithinRoom(
   nodes: readonly PlanNode[],
@@ -219,14 +219,15 @@ function planWithinRoom(
   for (const shard of shards) {
     const { group, nodes: current } = shard;
     const nodesIn = (each: Plan): readonly number[] => each.placements.get(group) ?? current;
-    const count = Math.min(nodesIn(ideal).length, current.length);
-    if (nodesIn(plan).length >= count) continue;
+    if (nodesIn(plan).length >= nodesIn(ideal).length) continue;
     // A node that is too full for a larger shard may still have room for this one.
     const usable = nodes.map((node) => ({ ...node, lacksRoom: !hasRoomForShard(node, shard) }));
-    const to = nodesIn(planFor(usable, group));
-    const mustWait = to.length < count && !current.some(isRemovalForced);
-    if (mustWait) waitingForRoom.add(group);
-    if (mustWait || areSameNodes(to, current)) placements.delete(group);
+    const planned = nodesIn(planFor(usable, group));
+    const missingCount = Math.max(0, Math.min(nodesIn(ideal).length, current.length) - planned.length);
+    const kept = current.filter((id) => !planned.includes(id) && !isRemovalForced(id)).slice(0, missingCount);
+    if (kept.length > 0) waitingForRoom.add(group);
+    const to = [...planned, ...kept].sort((a, b) => a - b);
+    if (areSameNodes(to, current) || (kept.length > 0 && !current.some(isRemovalForced))) placements.delete(group);
     else placements.set(group, to);
   }
   return { ...plan, placements, waitingForRoom };

@@ -29,8 +29,8 @@ export class TargetPlacement {
   /** The nodes that have a replica now and are not leaving the cluster. */
   readonly currentNodes: readonly CandidateNode[];
   /**
-   * The nodes that must have a replica: the usable nodes to which the shard is pinned. Without a pin, they are its
-   * current nodes in a dispute, and otherwise its preferred leader.
+   * The nodes that must have a replica: the usable nodes to which the shard is pinned, or else its preferred leader. In
+   * a dispute, they are its current nodes, unless all pinned nodes are usable.
    */
   readonly requiredNodes: readonly CandidateNode[];
   /** The target number of replicas. */
@@ -43,10 +43,11 @@ export class TargetPlacement {
     this.currentNodes = usableNodes.find(shard.nodes);
     const requested =
       shard.pinned === null
-        ? this.currentNodes.filter(({ id }) => shard.isDisputed === true || id === shard.preferredLeader)
+        ? this.currentNodes.filter(({ id }) => id === shard.preferredLeader)
         : usableNodes.find(shard.pinned);
-    this.requiredNodes = requested.filter((node) => node.isHealthy || this.currentNodes.includes(node));
-    const isFullyPinned = this.requiredNodes.length > 0 && this.requiredNodes.length === new Set(shard.pinned).size;
+    const usable = requested.filter((node) => node.isHealthy || this.currentNodes.includes(node));
+    const isFullyPinned = usable.length > 0 && usable.length === new Set(shard.pinned).size;
+    this.requiredNodes = shard.isDisputed === true && !isFullyPinned ? this.currentNodes : usable;
     const availableCount = usableNodes.healthy.length + this.currentNodes.filter((node) => !node.isHealthy).length;
     // A pin determines the number of replicas, unless one of its nodes is unusable. Then the replication factor
     // applies.

@@ -44,9 +44,12 @@ test('moves whose new quorum needs a damaged node hold up no other move', () => 
   assert.deepEqual(movingGroups([1, 2, 3], [needsNode2, needsNode2, [3]], /* damagedNode */ 2), [2, 3, 4]);
 });
 
-/** Returns a function that plans for three replicas on five nodes, of which node 5 is down unless it is changed, and returns the target nodes by group. */
-function createPlanner(changes: Readonly<Record<number, Partial<PlanNode>>>) {
-  const overrides = { pinnedNodes: new Map(), preferredLeaders: new Map(), leadersByLoad: new Map() };
+/**
+ * Returns a function that plans for three replicas on five nodes, and returns the target nodes by group. Node 5 is down
+ * unless it is changed.
+ */
+function createPlanner(changes: Readonly<Record<number, Partial<PlanNode>>>, pins: [number, number[]][] = []) {
+  const overrides = { pinnedNodes: new Map(pins), preferredLeaders: new Map(), leadersByLoad: new Map() };
   const scheduler = new MoveScheduler(overrides as unknown as PlacementOverrides, () => false);
   const defaults = { machine: '', zone: '', remainsInCluster: true, isHealthy: true };
   const nodes = [1, 2, 3, 4, 5].map((id) => ({ id, ...defaults, ...(changes[id] ?? { isHealthy: id < 5 }) }));
@@ -80,9 +83,19 @@ test('a forced removal does not wait for room', () => {
   assert.deepEqual(plan({ bytes: 1_000 }), { 2: [1, 2] });
 });
 
-test('a forced removal does not wait for room for the replica of another departing node either', () => {
-  const departing = { 2: { remainsInCluster: false }, 3: { remainsInCluster: false, isRemovalForced: true } };
-  assert.deepEqual(createPlanner({ ...departing, 5: { roomBytes: 500 } })({ bytes: 1_000 }), { 2: [1, 4] });
+for (const [roomOfNode4, nodes] of [
+  [500, [1, 2]],
+  [5_000, [1, 2, 4]],
+] as const)
+  test(`a forced removal proceeds to nodes ${nodes}, and the replica of another departing node waits for room`, () => {
+    const departing = { 2: { remainsInCluster: false }, 3: { remainsInCluster: false, isRemovalForced: true } };
+    const plan = createPlanner({ ...departing, 4: { roomBytes: roomOfNode4 }, 5: { roomBytes: 500 } });
+    assert.deepEqual(plan({ bytes: 1_000 }), { 2: nodes });
+  });
+
+test('a small shard with too few replicas gains one on a node that is too full for a large shard', () => {
+  const plan = createPlanner({ 3: { remainsInCluster: false }, 4: { roomBytes: 500 } });
+  assert.deepEqual(plan({ nodes: [1, 2], bytes: 1_000 }, { nodes: [1, 2], bytes: 100 }), { 3: [1, 2, 4] });
 });
 
 test('a small shard keeps its three zones, although both spare nodes are too full for a large one', () => {
@@ -119,4 +132,9 @@ test('disputed shards with too few replicas gain one, and lose none for balance'
       [3, 1, 2],
     ],
   );
+});
+
+test('a disputed shard stays on its nodes while one of the nodes to which it is pinned is down', () => {
+  const shard = { ...DISPUTED, learners: [] };
+  assert.deepEqual(createPlanner({}, [[2, [1, 2, 5]]])(shard, shard, shard), {});
 });
