@@ -110,12 +110,30 @@ test('in a dispute, a rebuild of a damaged node without a source is refused, and
   assert.equal((await harness.runUntilDone(harness.cluster.check()))[0]?.outcome, 'consistent');
 });
 
-test('in a dispute, a rebuild without a source does not disturb a running one that has a source', async () => {
+test('in a dispute, a rebuild without a source withdraws the source of a running one, until it is named again', async () => {
   await using harness = await open(6390);
   await disputeAndDamage(harness);
-  const withSource = harness.cluster.rebuild(META_GROUP, 2, { from: 1 });
+  const rebuild = (from?: number) => harness.cluster.rebuild(META_GROUP, 2, from === undefined ? {} : { from });
+  const withSource = assert.rejects(rebuild(1), { code: 'ERAFT_BAD_REQUEST' });
   await harness.runFor(100);
-  await harness.runUntilDone(Promise.all([withSource, harness.cluster.rebuild(META_GROUP, 2)]));
+  await harness.runUntilDone(Promise.all([withSource, assert.rejects(rebuild(), { code: 'ERAFT_BAD_REQUEST' })]));
+  await harness.runFor(LONG_WAIT_MS);
+  assert.equal(replicaOf(harness, 2).damage.state.kind, 'damaged');
+  await harness.runUntilDone(rebuild(1));
+  assert.equal(damageOf(harness, 2), undefined);
+});
+
+test('in a dispute, a rebuild with a source replaces a running one without, even if its caller leaves', async () => {
+  await using harness = await open(6390);
+  await disputeAndDamage(harness);
+  const aborted = new AbortController();
+  const withoutSource = assert.rejects(harness.cluster.rebuild(META_GROUP, 2), { code: 'ERAFT_BAD_REQUEST' });
+  const withSource = harness.cluster.rebuild(META_GROUP, 2, { from: 1, signal: aborted.signal });
+  const hasLeft = assert.rejects(withSource, { code: 'ERAFT_ABORTED' });
+  await harness.runFor(20);
+  aborted.abort();
+  await harness.runUntilDone(Promise.all([withoutSource, hasLeft]));
+  await harness.runFor(LONG_WAIT_MS);
   assert.equal(damageOf(harness, 2), undefined);
 });
 

@@ -26,7 +26,7 @@ import type { Replica } from '../replica.js';
 import type { RequestTags } from '../request-tags.js';
 import type { Scheduler } from '../scheduler.js';
 import { LocalTasks } from './local-tasks.js';
-import { Procedure, type ProcedureOptions, rebuildChange, type Steps } from './procedure.js';
+import { Procedure, type ProcedureOptions, rebuildChange, rebuildError, type Steps } from './procedure.js';
 import { checkAgeMs } from './verdict.js';
 
 /** A check is due after this part of `checkIntervalMs`. The remainder is the time that it has to complete. */
@@ -137,18 +137,20 @@ export class ConsistencyChecker {
 
   /**
    * Starts an operator's request on the group that `replica` leads, or returns its progress. A request replaces a
-   * background check, and waits for the request of another operator. It joins a running rebuild of the same replica.
+   * background check, and waits for the request of another operator. It joins a running rebuild of the same replica,
+   * or replaces that rebuild if it names another source.
    *
    * @throws EraftError if the request has failed.
    */
   poll(replica: Replica, request: ConsistencyRequest): ConsistencyReply {
     const finished = [...this.#partlyReported].find((each) => each.replica === replica && each.pollers.has(request.id));
     if (finished !== undefined) return this.#report(finished, request);
+    this.#cancelIfSuperseded(replica, request);
     const current = this.#urgentOperation(replica);
     const operation = current ?? this.#start(replica, request);
     if (current === undefined || canJoin(current, request)) operation.pollers.add(request.id);
     if (!operation.pollers.has(request.id)) {
-      this.#storeIfRebuild(operation, request);
+      this.#storeIfRebuild(replica, request);
       return {};
     }
     operation.lastPolledAt = this.#options.clock.now();
@@ -156,6 +158,17 @@ export class ConsistencyChecker {
     if (operation.outcome === undefined) return { archive: operation.procedure.archive };
     this.#drop(operation);
     return this.#report(operation, request);
+  }
+
+  /** A member has one stored rebuild, so a request with another `from` cannot wait behind the running one. */
+  #cancelIfSuperseded(replica: Replica, request: ConsistencyRequest): void {
+    const operation = this.#operations.get(replica.groupId);
+    if (operation?.purpose.type !== 'rebuild' || operation.outcome !== undefined || request.type !== 'rebuild') return;
+    if (operation.purpose.node !== request.node || operation.purpose.from === request.from) return;
+    rebuildChange(replica, request.node, request.from); // throws for an invalid request, which must cancel nothing
+    this.#drop(operation);
+    operation.outcome = rebuildError(replica.groupId, request.node, 'another request has changed or withdrawn --from');
+    this.#partlyReported.add(operation);
   }
 
   /** Returns the group's operation, unless it is a background check, which any other operation replaces. */
@@ -200,9 +213,8 @@ export class ConsistencyChecker {
   }
 
   /** Stores a rebuild that has to wait for another operation, which may take longer than its caller waits. */
-  #storeIfRebuild({ replica, purpose }: Operation, request: ConsistencyRequest): void {
-    // A member has one stored rebuild, and a running one may depend on its `from`.
-    if (request.type !== 'rebuild' || (purpose.type === 'rebuild' && purpose.node === request.node)) return;
+  #storeIfRebuild(replica: Replica, request: ConsistencyRequest): void {
+    if (request.type !== 'rebuild') return;
     // Each poll would add another copy to a queue that is not advancing, and fill it. A later poll stores the rebuild.
     if (!replica.changes.isEmpty) return;
     replica.changes.request(

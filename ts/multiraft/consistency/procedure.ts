@@ -314,7 +314,7 @@ export function rebuildChange({ conf, groupId, replicaId }: Replica, node: numbe
 }
 
 /** The code is not retryable, because the leader repeats the rebuild itself, with longer delays than a client. */
-function rebuildError(shard: number, node: number, reason: string): EraftError {
+export function rebuildError(shard: number, node: number, reason: string): EraftError {
   const message = `cannot rebuild shard ${shard} on node ${node} now: ${reason}`;
   return new EraftError('ERAFT_BAD_REQUEST', message);
 }
