@@ -193,7 +193,7 @@ export class PlacementHandler {
     const shard = shards.find(({ group }) => this.#controller.isWaitingForRoom(group));
     return (
       shard &&
-      `too few other nodes have room for shard ${shard.group}. Free some disk space, add a node, or use --force`
+      `too few other nodes have room for shard ${shard.group}. Free some disk space, add a node, or use --force for each of its departing nodes`
     );
   }
 
