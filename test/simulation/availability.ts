@@ -20,8 +20,8 @@ export type UnavailabilityCause =
   /** Each intact copy needs entries that the damaged replicas have compacted. */
   | 'intact-copy-outdated'
   /**
-   * The quorum needs a node with a damaged store, and another group of that node has one of the causes above. A store
-   * is only replaced as a whole, and until then its node may neither apply a split nor take further entries.
+   * The quorum needs a node with a damaged store, and another group of that node has an accepted cause. A store is
+   * only replaced as a whole, and until then its node may neither apply a split nor take further entries.
    */
   | 'rebuild-waits-for-other-group'
   /** The quorum needs a node that has yet to learn of the split, and the parent shard has an accepted cause too. */
@@ -33,13 +33,11 @@ export type UnavailabilityCause =
   | 'voter-missed-two-splits'
   /** Each running voter has received a snapshot of the parent instead of the split. A learner cannot lead. */
   | 'only-learners-have-state'
-  /** Two damaged nodes have each missed a split. Each needs the other's vote in a new shard to discard its store. */
-  | 'rebuilds-wait-for-each-other'
-  /** One node waits for a shard's state before it creates a replica of a descendant, and another does the reverse. */
-  | 'creations-wait-for-each-other';
-
-/** Returns whether the node's replica of `held` keeps it from creating one of `lacked`. */
-type Obstacle = (node: SimulatedNode, held: GroupChecker, lacked: GroupChecker) => boolean;
+  /**
+   * Two nodes each need the other's vote in a new shard, before they create their own replica of another. Each must
+   * first rebuild its store, or receive the state of an ancestor or descendant.
+   */
+  | 'nodes-wait-for-each-other';
 
 /** With fewer voters, the two nodes that wait for each other and one that is down leave no voter with the state. */
 const MUTUAL_WAIT_VOTERS_MIN = 4;
@@ -81,9 +79,12 @@ export class Availability {
 
   #causeInOtherGroup(group: GroupChecker): UnavailabilityCause | undefined {
     const { nodes, groups } = this.#deps;
+    const hasCause = (other: GroupChecker): boolean =>
+      this.#ownCause(other) !== undefined ||
+      (other !== group && !isAvailable(other) && this.#causeInNewShard(other, nodes) !== undefined);
     const cannotRebuild = (node: SimulatedNode): boolean =>
       node.storeCondition.phase === 'confirming' &&
-      groups.some((other) => this.#storesKeysOf(other, node) && this.#ownCause(other) !== undefined);
+      groups.some((other) => this.#storesKeysOf(other, node) && hasCause(other));
     const others = nodes.filter((node) => !cannotRebuild(node));
     if (!this.#hasQuorum(group, others)) return 'rebuild-waits-for-other-group';
     const informed = others.filter((node) => !this.#waitsForParent(group, node));
@@ -104,16 +105,9 @@ export class Availability {
   #causeInNewShard(group: GroupChecker, nodes: readonly SimulatedNode[]): UnavailabilityCause | undefined {
     if (this.#deps.copies.membersOf(group).every(({ running }) => running)) return undefined;
     if (this.#haveVotersSkippedSplit(group)) return 'only-learners-have-state';
-    const isDamaged: Obstacle = (node, held) =>
-      node.storeCondition.phase === 'confirming' && node.multiRaft?.find(held.group) !== undefined;
-    const awaitsRelative: Obstacle = (node, held, lacked) =>
-      (this.#descendsFrom(held, lacked) || this.#descendsFrom(lacked, held)) &&
-      node.multiRaft?.find(held.group) !== undefined &&
-      !hasState(node, held);
     const refusals: [UnavailabilityCause, (node: SimulatedNode) => boolean][] = [
       ['voter-missed-two-splits', (node) => this.#hasMissedTwoSplits(group, node)],
-      ['rebuilds-wait-for-each-other', (node) => this.#waitsMutually(group, node, isDamaged)],
-      ['creations-wait-for-each-other', (node) => this.#waitsMutually(group, node, awaitsRelative)],
+      ['nodes-wait-for-each-other', (node) => this.#waitsMutually(group, node)],
     ];
     let willing = nodes;
     for (const [cause, refuses] of refusals) {
@@ -151,17 +145,24 @@ export class Availability {
   }
 
   /** Returns whether another unavailable group keeps `node` out of `group`, while `group` keeps a peer out of it. */
-  #waitsMutually(group: GroupChecker, node: SimulatedNode, isObstacle: Obstacle): boolean {
+  #waitsMutually(group: GroupChecker, node: SimulatedNode): boolean {
     const { nodes, groups, copies } = this.#deps;
     const waits = (waiting: SimulatedNode, held: GroupChecker, lacked: GroupChecker): boolean => {
       const conf = copies.confOf(lacked);
       const voters = conf === undefined ? [] : confStateOf(conf).voters.map(nodeOf);
       const isAbsentVoter = voters.includes(waiting.id) && waiting.multiRaft?.find(lacked.group) === undefined;
-      return voters.length >= MUTUAL_WAIT_VOTERS_MIN && isAbsentVoter && isObstacle(waiting, held, lacked);
+      return voters.length >= MUTUAL_WAIT_VOTERS_MIN && isAbsentVoter && this.#isObstacle(waiting, held, lacked);
     };
     return groups.some(
       (other) => !isAvailable(other) && waits(node, other, group) && nodes.some((peer) => waits(peer, group, other)),
     );
+  }
+
+  /** Returns whether the node's replica of `held` keeps it from creating one of `lacked`. */
+  #isObstacle(node: SimulatedNode, held: GroupChecker, lacked: GroupChecker): boolean {
+    if (node.multiRaft?.find(held.group) === undefined) return false;
+    const areRelated = this.#descendsFrom(held, lacked) || this.#descendsFrom(lacked, held);
+    return node.storeCondition.phase === 'confirming' || (areRelated && !hasState(node, held));
   }
 
   #parentOf({ origin }: GroupChecker): GroupChecker | undefined {
