@@ -31,7 +31,7 @@ export type UnavailabilityCause =
    * the node, so the node cannot tell whether it has had the replica before.
    */
   | 'voter-missed-two-splits'
-  /** Each running voter has received a snapshot of the parent instead of the split. A learner cannot lead. */
+  /** The quorum needs a voter that lacks a snapshot, and only learners have an intact copy. A learner cannot lead. */
   | 'only-learners-have-state'
   /**
    * Two nodes each need the other's vote in a new shard, before they create their own replica of another. Each must
@@ -81,14 +81,14 @@ export class Availability {
     const { nodes, groups } = this.#deps;
     const hasCause = (other: GroupChecker): boolean =>
       this.#ownCause(other) !== undefined ||
-      (other !== group && !isAvailable(other) && this.#causeInNewShard(other, nodes) !== undefined);
+      (other !== group && !isAvailable(other) && this.#causeDuringOutage(other, nodes) !== undefined);
     const cannotRebuild = (node: SimulatedNode): boolean =>
       node.storeCondition.phase === 'confirming' &&
       groups.some((other) => this.#storesKeysOf(other, node) && hasCause(other));
     const others = nodes.filter((node) => !cannotRebuild(node));
     if (!this.#hasQuorum(group, others)) return 'rebuild-waits-for-other-group';
     const informed = others.filter((node) => !this.#waitsForParent(group, node));
-    return this.#hasQuorum(group, informed) ? this.#causeInNewShard(group, informed) : 'split-waits-for-parent';
+    return this.#hasQuorum(group, informed) ? this.#causeDuringOutage(group, informed) : 'split-waits-for-parent';
   }
 
   /** A node that has yet to apply a split has the keys of the new shard within its replica of the parent. */
@@ -101,10 +101,10 @@ export class Availability {
     return replica.appliedIndex > 0 && replica.appliedIndex < group.origin.index;
   }
 
-  /** The cases that docs/internals/replica-safety.md lists for a new shard. They last only while a member is down. */
-  #causeInNewShard(group: GroupChecker, nodes: readonly SimulatedNode[]): UnavailabilityCause | undefined {
+  /** The cases that docs/internals/replica-safety.md lists. They last only while a member is down. */
+  #causeDuringOutage(group: GroupChecker, nodes: readonly SimulatedNode[]): UnavailabilityCause | undefined {
     if (this.#deps.copies.membersOf(group).every(({ running }) => running)) return undefined;
-    if (this.#haveVotersSkippedSplit(group)) return 'only-learners-have-state';
+    if (this.#needsSnapshotFromLearner(group)) return 'only-learners-have-state';
     const refusals: [UnavailabilityCause, (node: SimulatedNode) => boolean][] = [
       ['voter-missed-two-splits', (node) => this.#hasMissedTwoSplits(group, node)],
       ['nodes-wait-for-each-other', (node) => this.#waitsMutually(group, node)],
@@ -117,19 +117,16 @@ export class Availability {
     return undefined;
   }
 
-  /** Returns whether no running voter has an entry of the new shard, or can still apply the split that creates it. */
-  #haveVotersSkippedSplit(group: GroupChecker): boolean {
-    const { copies } = this.#deps;
+  #needsSnapshotFromLearner(group: GroupChecker): boolean {
+    const { copies, nodes } = this.#deps;
     const conf = copies.confOf(group);
-    if (conf === undefined || group.origin === null) return false;
+    if (conf === undefined) return false;
     const voters = new RaftConfiguration(confStateOf(conf)).allVoters.map(nodeOf);
-    const holders = copies.intactHoldersOf(group);
-    const isLearnerWithState = (node: SimulatedNode): boolean =>
-      !voters.includes(node.id) && this.#runsWithIntactLog(node);
-    if (!holders.some(isLearnerWithState)) return false;
-    return this.#deps.nodes
-      .filter((node) => voters.includes(node.id) && this.#runsWithIntactLog(node))
-      .every((node) => !holders.includes(node) && (node.tracker.find(group.group)?.image.log.length ?? 0) === 0);
+    const holders = copies.intactHoldersOf(group).filter((node) => this.#runsWithIntactLog(node));
+    if (holders.length === 0 || holders.some(({ id }) => voters.includes(id))) return false;
+    const takesEntries = (node: SimulatedNode): boolean =>
+      (node.multiRaft?.find(group.group)?.lastIndex ?? 0) > 0 && !isOutdated(group, node);
+    return !this.#hasQuorum(group, nodes.filter(takesEntries));
   }
 
   #hasMissedTwoSplits(group: GroupChecker, node: SimulatedNode): boolean {
