@@ -45,8 +45,8 @@ const STORES_AFTER_REMOVAL: Record<string, (harness: ShardedHarness) => Promise<
  */
 const FRAMES = {
   'before the last checkpoint': 53,
-  'in the last entry of the replica': 81,
-  'in the removal': 85,
+  'in the last entry of the replica': 83,
+  'in the removal': 87,
 };
 
 /** Returns a seed for `injectBitRot` that hits the given frame. Tries the seeds on copies of the disk. */
