@@ -207,10 +207,13 @@ function hasState({ running, storage }: SimulatedNode, { group }: GroupChecker):
 function isOutdated({ group, runningReplicas }: GroupChecker, node: SimulatedNode): boolean {
   const own = node.multiRaft?.find(group);
   if (own === undefined) return false;
-  const ahead = runningReplicas.filter(({ commitIndex }) => commitIndex > own.lastIndex);
+  // An uncommitted entry at that index may be from another term.
+  const lacksEntry = (other: typeof own, index: number): boolean =>
+    index > own.commitIndex && (index > own.lastIndex || own.termAt(index) !== other.termAt(index));
+  const ahead = runningReplicas.filter((other) => lacksEntry(other, other.commitIndex));
   // A damaged replica can pass on its entries only by leading, which a learner or a departing voter cannot.
   const able = ahead.filter(
     ({ damage, latestConf, replicaId }) => damage.isIntact || latestConf.voters.includes(replicaId),
   );
-  return ahead.length > 0 && able.every((other) => other.inspect().raft.firstIndex > own.lastIndex + 1);
+  return ahead.length > 0 && able.every((other) => lacksEntry(other, other.inspect().raft.firstIndex - 1));
 }
