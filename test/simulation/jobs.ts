@@ -71,6 +71,6 @@ function workerFailure({ profile, seed, settings }: Job, violation: string): Run
   const options = applySettings(drawOptions(seed, profile), settings);
   const counters = { events: 0, simulatedMs: 0, realMs: 0, cpuMs: 0, operations: 0, elections: 0, faults: 0 };
   const reproduction = { options: describeOptions(options), replay: replayCommand(options) };
-  const coverage = { longOperations: 0, hasEndedEarly: false, crossShardCounts: {}, pairs: {} };
+  const coverage = { longOperations: 0, hasExcusedStall: false, crossShardCounts: {}, pairs: {} };
   return { profile, seed, violation, details: '', ...reproduction, ...counters, ...coverage, hash: '' };
 }

@@ -80,6 +80,8 @@ export interface LivenessPhaseDeps {
 }
 
 export class LivenessPhase {
+  /** True if a group has stalled beyond the promise while nodes were down. */
+  hasExcusedStall = false;
   readonly #deps: LivenessPhaseDeps;
   /** By group, the index that all replicas must apply. See `#targetIndex`. */
   readonly #targetIndexes = new Map<number, number>();
@@ -148,7 +150,7 @@ export class LivenessPhase {
 
   /**
    * Waits until each group is available, or has an accepted cause not to be. Returns those causes. A group that has no
-   * quorum of intact stores even with all nodes up usually recovers too, but that is not promised.
+   * quorum of running, intact stores usually recovers too, but that is not promised.
    */
   async #awaitAvailability(): Promise<ReadonlySet<UnavailabilityCause | undefined>> {
     const { cluster, faultBudget, stepper, supervisor, trace, report } = this.#deps;
@@ -160,7 +162,6 @@ export class LivenessPhase {
         ? !node.running
         : node.running || !node.hasBeenMember || faultBudget().isLost(node);
     const isBeyondPromise = (): boolean =>
-      supervisor.keptDown.length === 0 &&
       cluster.nodes.every(isSettled) &&
       this.#deps
         .checker()
@@ -193,13 +194,14 @@ export class LivenessPhase {
     await stepper.runUntil(describe, () => awaiting().length === 0);
   }
 
-  /** A dispute may need the nodes that are down. Its recovery is then checked after they have returned. */
+  /** If no recovery is promised without the nodes that are down, it is checked after they have returned. */
   async #awaitRecoveryDuringOutage(): Promise<void> {
     try {
       await this.#awaitAvailability();
       await this.#awaitReplacementOfDeadNodes();
     } catch (error) {
       if (!(error instanceof RecoveryNotPromised)) throw error;
+      this.hasExcusedStall = true;
     }
   }
 

@@ -177,8 +177,8 @@ class Series {
 }
 
 function printCounts({ summaries }: Series): void {
-  for (const [profile, { seeds, failures, endedEarly }] of summaries) {
-    if (endedEarly.length > 0) print(`${profile}: no recovery is promised in seeds ${endedEarly.join(', ')}`);
+  for (const [profile, { seeds, failures, excusedSeeds }] of summaries) {
+    if (excusedSeeds.length > 0) print(`${profile}: no recovery is promised in seeds ${excusedSeeds.join(', ')}`);
     print(`${profile}: ${seeds - failures} seeds passed, ${failures} failed`);
   }
 }

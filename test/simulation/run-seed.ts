@@ -35,7 +35,7 @@ export interface RunResult extends ProfileSeed {
   /** The number of snapshots, joint configurations, splits and rebuilds that began while faults were injected. */
   readonly longOperations: number;
   /** See `SimulationOutcome`. */
-  readonly hasEndedEarly: boolean;
+  readonly hasExcusedStall: boolean;
   /** Counts of the run's cross-shard activity. */
   readonly crossShardCounts: CrossShardCounts;
   /** How often each operation or fault started during each phase of a long operation. */
@@ -78,7 +78,7 @@ export async function runSeed(options: RunOptions, hooks: RunHooks = {}): Promis
     const cpuMs = (user + system) / 1_000;
     const counters = { events, simulatedMs, realMs, cpuMs, operations, elections, faults, longOperations };
     const { profile, seed } = options;
-    const coverage = { hasEndedEarly: outcome.hasEndedEarly, crossShardCounts, pairs };
+    const coverage = { hasExcusedStall: outcome.hasExcusedStall, crossShardCounts, pairs };
     return { profile, seed, violation, details, ...reproduction, ...counters, ...coverage, hash };
   } finally {
     process.off('unhandledRejection', onRejection);

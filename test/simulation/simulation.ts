@@ -100,8 +100,8 @@ export interface SimulationOutcome {
   readonly elections: number;
   readonly faults: number;
   readonly longOperations: number;
-  /** True if the faults have left a state from which no recovery is promised, so that none was checked. */
-  readonly hasEndedEarly: boolean;
+  /** True if the faults have left a state from which no recovery is promised, and none has followed. */
+  readonly hasExcusedStall: boolean;
   /** Statistics on the operations that involved several shards. */
   readonly crossShardCounts: CrossShardCounts;
   /** How often each operation or fault started during each phase of a long operation. */
@@ -535,7 +535,7 @@ export class Simulation implements SimulationContext {
       elections: this.#leaderTerms.size,
       faults: this.#injectedFaults.length,
       longOperations: this.#overlaps.longOperations,
-      hasEndedEarly: this.#hasEndedEarly,
+      hasExcusedStall: this.#hasEndedEarly || this.#livenessPhase.hasExcusedStall,
       crossShardCounts: this.#crossShardCounts,
       pairs: this.#overlaps.pairs,
       hash: this.trace.hash,

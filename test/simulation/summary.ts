@@ -15,8 +15,8 @@ export class Summary {
   /** The number of runs added. */
   seeds = 0;
   failures = 0;
-  /** The seeds whose recovery was not checked, because none is promised. */
-  readonly endedEarly: number[] = [];
+  /** The seeds with a stall from which no recovery is promised. */
+  readonly excusedSeeds: number[] = [];
   readonly pairs: PairCounts = {};
   /** The number of simulator events that ran, over all runs. */
   #events = 0;
@@ -38,7 +38,7 @@ export class Summary {
     for (const kind of CROSS_SHARD_KINDS) addCount(this.#crossShardCounts, kind, crossShardCounts[kind] ?? 0);
     this.seeds++;
     if (result.violation !== null) this.failures++;
-    if (result.hasEndedEarly) this.endedEarly.push(seed);
+    if (result.hasExcusedStall) this.excusedSeeds.push(seed);
     this.#longOperations += result.longOperations;
     this.#cpuMsPerSeed.push(cpuMs);
     if (cpuMs > this.#slowest.cpuMs) this.#slowest = { seed, cpuMs };

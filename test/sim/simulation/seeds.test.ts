@@ -35,7 +35,7 @@ async function runSeeds(t: TestContext, profile: Profile, count: number): Promis
   assert.equal(failures.length, 0, reports.join('\n\n'));
   assert.equal(summary.seeds, count);
   // Such a seed passes, so many of them would hide that a repair has stopped working.
-  assert.ok(summary.endedEarly.length <= count / 20, `no recovery is promised in seeds ${summary.endedEarly}`);
+  assert.ok(summary.excusedSeeds.length <= count / 20, `no recovery is promised in seeds ${summary.excusedSeeds}`);
   return summary;
 }
 
