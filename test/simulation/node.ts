@@ -92,7 +92,7 @@ export class SimulatedNode extends SimulatedDisk {
   /** The simulated host that the node runs on, which determines its addresses. A later node may reuse the host. */
   readonly machineId: number;
   kvNode: KvNode | null = null;
-  storage: Storage | null = null;
+  storage: ObservedStorage | null = null;
   /** The event loop of the latest process. `clock.poll(run)` runs an I/O callback in it, and `clock.end()` kills it. */
   clock: SuspendableClock | null = null;
   /** The process's attachment to the network between the nodes. */
@@ -180,7 +180,7 @@ export class SimulatedNode extends SimulatedDisk {
 
   /** Returns whether a thread could read under the group's lease now. */
   hasUsableLease(group: number): boolean {
-    const expiresAt = this.storage instanceof ObservedStorage ? this.storage.leases.expiryOf(group) : undefined;
+    const expiresAt = this.storage?.leases.expiryOf(group);
     return expiresAt !== undefined && this.#leaseClockMs < expiresAt;
   }
 

@@ -34,6 +34,10 @@ export class ObservedSnapshots implements SnapshotStore {
     this.#observer = observer;
   }
 
+  isInstalling(group: number): boolean {
+    return this.#installing.has(group);
+  }
+
   /**
    * Detects finished installations. No entries are applied during an installation, so it is done when the applied index
    * reaches the snapshot's index.

@@ -72,4 +72,9 @@ export class TrackedReplica {
   get raft(): RaftNode | null {
     return this.runningReplica?.inspect().raft ?? null;
   }
+
+  /** An installation continues in the storage engine even if the replica is stopped. */
+  get isInstallingSnapshot(): boolean {
+    return this.raft?.installing === true || this.node.storage?.snapshots.isInstalling(this.group) === true;
+  }
 }

@@ -16,9 +16,15 @@ export class AppliedStateMatches implements Invariant {
   }
 
   /** Called periodically, because the check is too expensive to run after every event. */
-  deepCheck({ id, group, node: { storage, hasDamagedStore }, raft, mayHaveDiverged }: TrackedReplica): void {
+  deepCheck({
+    id,
+    group,
+    node: { storage, hasDamagedStore },
+    isInstallingSnapshot,
+    mayHaveDiverged,
+  }: TrackedReplica): void {
     if (mayHaveDiverged || hasDamagedStore) return;
-    if (storage === null || raft?.installing) return; // the state is incomplete while a snapshot is installed
+    if (storage === null || isInstallingSnapshot) return; // the state is incomplete during an installation
     const state = storage.digest(group);
     if (state === null) return;
     const { applied, digest } = state;

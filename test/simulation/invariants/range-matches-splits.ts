@@ -16,9 +16,9 @@ export class RangeMatchesSplits implements Invariant {
     this.#context = context;
   }
 
-  deepCheck({ id, group, raft, node: { storage } }: TrackedReplica): void {
+  deepCheck({ id, group, isInstallingSnapshot, node: { storage } }: TrackedReplica): void {
     const keyRange = storage?.stateMachine.keyRange(group) ?? null;
-    if (storage === null || keyRange === null || raft?.installing) return;
+    if (storage === null || keyRange === null || isInstallingSnapshot) return;
     const applied = storage.stateMachine.appliedIndex(group);
     const actual = formatRange({ start: hex(keyRange.start), end: hex(keyRange.end), system: keyRange.system });
     const expected = formatRange(this.#context.rangeAt(applied));
