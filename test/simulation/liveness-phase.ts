@@ -161,11 +161,7 @@ export class LivenessPhase {
       supervisor.keptDown.includes(node)
         ? !node.running
         : node.running || !node.hasBeenMember || faultBudget().isLost(node);
-    const isBeyondPromise = (): boolean =>
-      cluster.nodes.every(isSettled) &&
-      this.#deps
-        .checker()
-        .groups.every((group) => !unexplained().includes(group.group) || !this.#deps.copies.hasIntactQuorum(group));
+    const isBeyondPromise = (): boolean => cluster.nodes.every(isSettled) && this.#allLackIntactQuorum(unexplained());
     await stepper.runUntil(
       () => `groups [${unexplained()}] to become available, with an intact copy and a quorum of intact logs`,
       () => cluster.nodes.every(isSettled) && unexplained().length === 0,
@@ -176,6 +172,11 @@ export class LivenessPhase {
       report({ event: 'group-unavailable', cause });
     }
     return new Set(unavailable().map(({ cause }) => cause));
+  }
+
+  #allLackIntactQuorum(groups: readonly number[]): boolean {
+    const { checker, copies } = this.#deps;
+    return checker().groups.every((group) => !groups.includes(group.group) || !copies.hasIntactQuorum(group));
   }
 
   get #availabilityDeps(): AvailabilityDeps {
@@ -191,7 +192,8 @@ export class LivenessPhase {
     const awaiting = () => groupsAwaitingReplacement(this.#availabilityDeps, dead, placementChanger.replicaCountMax);
     const describe = () => `groups [${awaiting()}] to replace their replicas on nodes ${dead.map(({ id }) => id)}`;
     trace.log(`waiting for ${describe()}`);
-    await stepper.runUntil(describe, () => awaiting().length === 0);
+    const isBeyondPromise = () => this.#allLackIntactQuorum([META_GROUP]) || this.#allLackIntactQuorum(awaiting());
+    await stepper.runUntil(describe, () => awaiting().length === 0, isBeyondPromise);
   }
 
   /** If no recovery is promised without the nodes that are down, it is checked after they have returned. */
