@@ -134,10 +134,12 @@ export class FaultBudget {
     const holders = this.#copies.intactHoldersOf(group).filter(({ storeCondition }) => !storeCondition.isDamageKnown);
     const { runningReplicas } = group;
     const compacted = Math.max(...runningReplicas.map((replica) => replica.inspect().raft.firstIndex - 1));
+    // A lagging voter may not know that its removal is in the log of others.
+    const confs = this.#copies.activeConfsOf(group);
     return this.#peersOf(group, node).some(
       ({ replicaId, appliedIndex, latestConf }) =>
         appliedIndex >= Math.max(1, compacted) &&
-        latestConf.voters.includes(replicaId) &&
+        [latestConf, ...confs].every(({ voters }) => voters.includes(replicaId)) &&
         holders.some(({ id }) => id === nodeOf(replicaId)),
     );
   }
