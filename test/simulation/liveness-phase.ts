@@ -159,7 +159,7 @@ export class LivenessPhase {
     // Wait for the nodes that are restarting, so that their absence is not accepted as a cause of unavailability.
     const isSettled = (node: SimulatedNode): boolean =>
       supervisor.keptDown.includes(node)
-        ? !node.running
+        ? node.kvNode === null
         : node.running || !node.hasBeenMember || faultBudget().isLost(node);
     const isBeyondPromise = (): boolean => cluster.nodes.every(isSettled) && this.#allLackIntactQuorum(unexplained());
     await stepper.runUntil(
