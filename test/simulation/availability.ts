@@ -124,6 +124,13 @@ export class Availability {
     const voters = new RaftConfiguration(confStateOf(conf)).allVoters.map(nodeOf);
     const holders = copies.intactHoldersOf(group).filter((node) => this.#runsWithIntactLog(node));
     if (holders.length === 0 || holders.some(({ id }) => voters.includes(id))) return false;
+    // Without damage or a skipped split, the cluster itself has promoted voters that lack the state.
+    const explainsLack = ({ storeCondition, multiRaft }: SimulatedNode): boolean => {
+      const replica = multiRaft?.find(group.group);
+      const hasSkippedSplit = group.origin !== null && (replica?.lastIndex ?? 0) === 0;
+      return hasSkippedSplit || storeCondition.phase !== 'intact' || replica?.damage.isIntact === false;
+    };
+    if (!nodes.some((node) => node.running && voters.includes(node.id) && explainsLack(node))) return false;
     const takesEntries = (node: SimulatedNode): boolean =>
       (node.multiRaft?.find(group.group)?.lastIndex ?? 0) > 0 && !isOutdated(group, node);
     return !this.#hasQuorum(group, nodes.filter(takesEntries));

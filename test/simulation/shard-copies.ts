@@ -68,10 +68,17 @@ export class ShardCopies {
     );
   }
 
-  /** Returns whether the voters that run with an intact log and store are a quorum. A full disk is not damage. */
+  /**
+   * Returns whether the voters that run with an intact log and state are a quorum. A full disk is not damage. A replica
+   * that has been restored counts, even if the rebuild of its store still waits for another group.
+   */
   hasIntactQuorum(group: GroupChecker): boolean {
+    const isRestored = ({ storeCondition, multiRaft }: SimulatedNode): boolean =>
+      storeCondition.phase === 'rebuilding' &&
+      !storeCondition.hasDamagedFile &&
+      multiRaft?.find(group.group)?.damage.isIntact === true;
     const isIntact = (node: SimulatedNode): boolean =>
-      node.running && !this.#deps.isLost(node) && !node.storeCondition.hasFailed;
+      node.running && !this.#deps.isLost(node) && (!node.storeCondition.hasFailed || isRestored(node));
     const intact = this.#deps.nodes().flatMap((node) => (isIntact(node) ? node.id : []));
     return this.activeConfsOf(group).every((conf) => conf.voteResult((id) => intact.includes(nodeOf(id))) === 'won');
   }
