@@ -203,5 +203,9 @@ async function runMany(flags: Flags): Promise<number> {
   for (const [profile, { pairs, line }] of series.summaries) print(`\n${profile}\n${describePairs(pairs)}\n${line}\n`);
   printCounts(series);
   const summaries = [...series.summaries.values()];
+  if (summaries.some(({ hasTooManyExcusedStalls }) => hasTooManyExcusedStalls)) {
+    print('failed: too many seeds have a stall from which no recovery is promised');
+    return 1;
+  }
   return summaries.length > 0 && summaries.every(({ failures }) => failures === 0) ? 0 : 1;
 }

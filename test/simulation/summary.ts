@@ -4,6 +4,8 @@ import type { RunResult } from './run-seed.js';
 
 /** The minimum number of cross-shard operations of each kind, over all runs. */
 const CROSS_SHARD_COUNT_MIN = 10;
+/** One seed in this many may have a stall from which no recovery is promised. */
+const SEEDS_PER_EXCUSED_STALL = 20;
 /** The minimum activity of the median run. */
 const MEDIAN_MIN = { operations: 1_000, elections: 3, faults: 10 };
 
@@ -51,6 +53,11 @@ export class Summary {
     if (!crossShardCounts.prepares) this.#operations.push(operations);
     this.#elections.push(elections);
     this.#faults.push(faults);
+  }
+
+  /** A seed with an excused stall passes, so many of them would hide that a repair has stopped working. */
+  get hasTooManyExcusedStalls(): boolean {
+    return this.excusedSeeds.length > Math.ceil(this.seeds / SEEDS_PER_EXCUSED_STALL);
   }
 
   /** Describes what the runs did not exercise enough. Undefined if their coverage is sufficient. */

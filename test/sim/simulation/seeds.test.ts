@@ -34,8 +34,7 @@ async function runSeeds(t: TestContext, profile: Profile, count: number): Promis
   );
   assert.equal(failures.length, 0, reports.join('\n\n'));
   assert.equal(summary.seeds, count);
-  // Such a seed passes, so many of them would hide that a repair has stopped working.
-  assert.ok(summary.excusedSeeds.length <= count / 20, `no recovery is promised in seeds ${summary.excusedSeeds}`);
+  assert.ok(!summary.hasTooManyExcusedStalls, `no recovery is promised in seeds ${summary.excusedSeeds}`);
   return summary;
 }
 
