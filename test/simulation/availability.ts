@@ -31,7 +31,7 @@ export type UnavailabilityCause =
    * the node, so the node cannot tell whether it has had the replica before.
    */
   | 'voter-missed-two-splits'
-  /** The quorum needs a voter that lacks a snapshot, and only learners have an intact copy. A learner cannot lead. */
+  /** The quorum needs a voter that lacks a snapshot, another is damaged, and only learners have an intact copy. */
   | 'only-learners-have-state'
   /**
    * Two nodes each need the other's vote in a new shard, before they create their own replica of another. Each must
@@ -124,13 +124,10 @@ export class Availability {
     const voters = new RaftConfiguration(confStateOf(conf)).allVoters.map(nodeOf);
     const holders = copies.intactHoldersOf(group).filter((node) => this.#runsWithIntactLog(node));
     if (holders.length === 0 || holders.some(({ id }) => voters.includes(id))) return false;
-    // Without damage or a skipped split, the cluster itself has promoted voters that lack the state.
-    const explainsLack = ({ storeCondition, multiRaft }: SimulatedNode): boolean => {
-      const replica = multiRaft?.find(group.group);
-      const hasSkippedSplit = group.origin !== null && (replica?.lastIndex ?? 0) === 0;
-      return hasSkippedSplit || storeCondition.phase !== 'intact' || replica?.damage.isIntact === false;
-    };
-    if (!nodes.some((node) => node.running && voters.includes(node.id) && explainsLack(node))) return false;
+    // Without damage, the cluster itself has promoted voters that lack the state.
+    const isDamaged = ({ storeCondition, multiRaft }: SimulatedNode): boolean =>
+      storeCondition.phase !== 'intact' || multiRaft?.find(group.group)?.damage.isIntact === false;
+    if (!nodes.some((node) => node.running && voters.includes(node.id) && isDamaged(node))) return false;
     const takesEntries = (node: SimulatedNode): boolean =>
       (node.multiRaft?.find(group.group)?.lastIndex ?? 0) > 0 && !isOutdated(group, node);
     return !this.#hasQuorum(group, nodes.filter(takesEntries));

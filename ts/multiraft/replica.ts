@@ -315,6 +315,10 @@ export class Replica implements ReplicaHandle, AppendSource {
       // A shard starts with data from a split, which is not in its log, so a replica with an empty log must not
       // campaign.
       needsInitialState: this.groupId !== META_GROUP,
+      mayBeOnlySource: () =>
+        this.conf.isInherited === true &&
+        this.commitIndex === this.confIndex &&
+        this.damage.isUsableSource(this.replicaId),
       noopEntryBytes: NOOP_ENTRY_BYTES,
     };
   }

@@ -96,7 +96,7 @@ export class CandidateState {
   isElectionDue(role: Role): boolean {
     const { allVoters } = this.#log.confs.current;
     // Once it is a candidate, a sole voter only waits for its own vote to become durable.
-    if (allVoters.length === 1 && allVoters[0] === this.#config.id) return role === 'follower';
+    if (allVoters.length === 1 && allVoters[0] === this.#config.id && this.canCampaign) return role === 'follower';
     return this.#electionElapsed >= this.#randomizedTimeout + HEALTH.indexOf(this.health) * this.#config.electionTicks;
   }
 
@@ -111,7 +111,17 @@ export class CandidateState {
   get canCampaign(): boolean {
     // A group that was created by a split starts with data, which a replica with an empty log has not received yet.
     if (this.#config.needsInitialState === true && this.#log.last === 0) return false;
-    return this.health !== 'stalled' && this.votingEnabled && this.#isEligibleVoter;
+    return this.health !== 'stalled' && this.votingEnabled && (this.#isEligibleVoter || this.#isEligibleLearner);
+  }
+
+  // SAFETY: a learner campaigns in a group that has committed nothing since the split which created it.
+  // Claim:   a new shard finds a leader even if all its voters have skipped the split, and so have an empty log.
+  // Why:     only a leader sends them the state, and they cannot campaign without it. The election is an ordinary one:
+  //          the learner needs a quorum of the voters, and a voter that has a newer entry refuses it.
+  // Assumes: the learner's own vote and log do not count towards any quorum.
+  // Tested:  test/sim/scenarios/quorum-after-refusal.test.ts
+  get #isEligibleLearner(): boolean {
+    return this.#config.mayBeOnlySource?.() === true && this.#log.confs.current.includes(this.#config.id);
   }
 
   // SAFETY: a voter that is being removed may campaign until it learns that its removal is committed (Raft thesis,

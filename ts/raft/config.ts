@@ -54,6 +54,11 @@ export interface RaftConfig {
    * replica with an empty log has not received that data yet, and must not campaign. Default: false.
    */
   readonly needsInitialState?: boolean;
+  /**
+   * Returns true while this replica may be the only one that has received that data. It then campaigns even as a
+   * learner, and leads until a quorum of voters has the data too. Default: a learner never campaigns.
+   */
+  readonly mayBeOnlySource?: () => boolean;
   /** Whether to run a pre-vote before incrementing the term. Default: true. */
   readonly preVote?: boolean;
   /**

@@ -239,10 +239,10 @@ export class LeaderState {
     return index;
   }
 
-  /** Whether the latest configuration is committed and does not have this leader as a voter. */
+  /** Whether the latest configuration and an entry of this term are committed, and this leader is not a voter. */
   get isRemoved(): boolean {
     const { confs, commit } = this.#log;
-    return confs.index <= commit && !confs.current.isVoter(this.#config.id);
+    return confs.index <= commit && !confs.current.isVoter(this.#config.id) && this.hasCommittedInTerm;
   }
 
   /** Called after entries were appended or compacted, and after `RaftConfig.commitLimit` was raised. */

@@ -27,6 +27,7 @@ import { FrameClient } from '../../support/simulated/simulation.js';
 const PARENT = 2;
 /** The shard of the keys from '5' on. Further splits create the shards 4, 5 and so on. */
 const OTHER_SHARD = 3;
+const FIRST_CHILD = 4;
 const FORCE = { force: true };
 
 const childOf = ({ sim }: ShardedHarness) => sim.node(1).multiRaft?.shardMap.shardOf('3')?.group ?? PARENT;
@@ -64,19 +65,41 @@ function stopCompaction({ sim }: ShardedHarness, node: number): () => void {
   };
 }
 
-/** Adds node 4 to the parent as a learner that is not promoted, and leaves node 2 down and behind the compacted log. */
-async function addLearnerWithoutNode2(harness: ShardedHarness): Promise<void> {
+/** Moves the parent to `voters`, and adds node 4 as a learner that is not promoted. */
+async function addLearner(harness: ShardedHarness, voters: readonly number[]): Promise<void> {
   const { cluster, sim } = harness;
-  for (const shard of [PARENT, OTHER_SHARD]) await harness.runUntilDone(cluster.move(shard, [1, 2, 3], FORCE));
+  await harness.runUntilDone(cluster.move(PARENT, voters, FORCE));
+  await harness.runUntilDone(cluster.move(OTHER_SHARD, [1, 2, 3], FORCE));
   await harness.addNode();
   const leader = replicaOf(harness, 1, PARENT);
   const request = leader.changes.request.bind(leader.changes);
-  const requestUntilAdded: typeof request = (...change) => void (leader.conf.members.size < 4 && request(...change));
+  const requestUntilAdded: typeof request = (...change) =>
+    void (leader.conf.members.size <= voters.length && request(...change));
   mock.method(leader.changes, 'request', requestUntilAdded);
-  cluster.move(PARENT, [1, 2, 3, 4], FORCE).catch(() => undefined);
+  cluster.move(PARENT, [...voters, 4], FORCE).catch(() => undefined);
   await harness.runUntil(() => (sim.node(4).multiRaft?.find(PARENT)?.appliedIndex ?? 0) > 0, 'the learner');
+}
+
+/** Adds node 4 as a learner, and leaves node 2 down and behind the compacted log. */
+async function addLearnerWithoutNode2(harness: ShardedHarness): Promise<void> {
+  await addLearner(harness, [1, 2, 3]);
   await harness.crash(2);
   await writeAndCompact(harness, '1', 120);
+}
+
+/** Splits the parent at '3'. Only a learner applies the split, and the voters are rebuilt from its later snapshot. */
+async function skipSplitOnVoters(harness: ShardedHarness, voters: readonly number[]): Promise<void> {
+  const { cluster, sim } = harness;
+  await addLearner(harness, voters);
+  await harness.runUntilDone(cluster.move(OTHER_SHARD, [4], FORCE));
+  await harness.runFor(200);
+  for (const id of voters) replicaOf(harness, id, PARENT).inspect().applier.pause();
+  cluster.split('3', FORCE).catch(() => undefined);
+  await harness.runUntil(() => sim.node(4).multiRaft?.find(FIRST_CHILD) !== undefined, 'the split on the learner');
+  assert.ok(voters.every((id) => sim.node(id).multiRaft?.find(FIRST_CHILD) === undefined));
+  await harness.crash(...voters);
+  for (const id of voters) sim.node(id).damageStore('manifest');
+  await harness.start(...voters);
 }
 
 /** Damages the other shard on node 1, and leaves it the time for a discard before its snapshots succeed again. */
@@ -278,6 +301,10 @@ const ENDS_BY_ITSELF: Record<string, (harness: ShardedHarness) => Promise<unknow
     await harness.start(1, 2, 3);
     await elect(harness, 3, PARENT);
   },
+  'only a learner has applied its split, because all three voters were rebuilt': (harness) =>
+    skipSplitOnVoters(harness, [1, 2, 3]),
+  'only a learner has applied its split, because the sole voter was rebuilt': (harness) =>
+    skipSplitOnVoters(harness, [1]),
   async 'two nodes that apply nothing have filled their logs'(harness) {
     using _ = holdMessages(({ type }) => type === 'copyRequest');
     for (const id of [2, 3]) harness.sim.node(id).damageStore(KEY_2);
