@@ -315,6 +315,7 @@ export class Replica implements ReplicaHandle, AppendSource {
       // A shard starts with data from a split, which is not in its log, so a replica with an empty log must not
       // campaign.
       needsInitialState: this.groupId !== META_GROUP,
+      // A snapshot also sets `confIndex`, so this holds just after one too. That costs at most one more election.
       mayBeOnlySource: () =>
         this.conf.isInherited === true &&
         this.commitIndex === this.confIndex &&

@@ -114,7 +114,7 @@ export class CandidateState {
     return this.health !== 'stalled' && this.votingEnabled && (this.#isEligibleVoter || this.#isEligibleLearner);
   }
 
-  // SAFETY: a learner campaigns in a group that has committed nothing since the split which created it.
+  // SAFETY: a learner campaigns in a group that may have committed nothing since the split which created it.
   // Claim:   a new shard finds a leader even if all its voters have skipped the split, and so have an empty log.
   // Why:     only a leader sends them the state, and they cannot campaign without it. The election is an ordinary one:
   //          the learner needs a quorum of the voters, and a voter that has a newer entry refuses it.

@@ -122,11 +122,11 @@ export class CachedReads implements BatchReader {
 
 // SAFETY: a linearizable read without a ReadIndex round or a lease.
 // Claim:   the read sees every write that any client has observed.
-// Why:     a group's only voter is a quorum by itself, so no other replica can be elected or commit entries. It has
-//          applied the entries of earlier terms. Without learners, a write of its own term can be observed
-//          only through a response or a read from this node. The state machine's cached read either reflects all
-//          acknowledged writes or reports a miss. It also reports a miss for a locked key, and for a key that a split
-//          has moved.
+// Why:     a group's only voter is a quorum by itself, so while it leads, no other replica can be elected or commit
+//          entries. It has applied the entries of earlier terms. Without learners, a write of its own term can be
+//          observed only through a response or a read from this node. The state machine's cached read either reflects
+//          all acknowledged writes or reports a miss. It also reports a miss for a locked key, and for a key that a
+//          split has moved.
 // Tested:  test/integration/embed/cached-reads.test.ts
 function canSkipReadIndex({ replica }: LocalShard): boolean {
   return (

@@ -13,8 +13,8 @@ import { LeaseHolder } from './holder.js';
 
 /**
  * The lease of a group's only voter while leases are off. It depends on no clock, because no other replica can lead
- * before a configuration entry has ended it (rule 7). It expires only because a lease makes the storage engine track
- * unapplied writes, which is wasted without readers.
+ * before this voter's own vote or a configuration entry has ended it (rule 7). It expires only because a lease makes
+ * the storage engine track unapplied writes, which is wasted without readers.
  */
 const SOLE_VOTER_LEASE_MS = 500;
 
