@@ -95,6 +95,8 @@ function replicaBlocker(replica: ReplicaFacts): DiscardBlocker | undefined {
 //          - For the same reason, no leader has one from a replica that has no entry since its split. That replica does
 //            not wait for a leader, because its group may have no quorum until other nodes are rebuilt.
 // Assumes: the leader has committed an entry in its term. discard-sources.ts describes the one exception.
+// Limit:   a replica also counts as having no entry since its split if its log ends with a later snapshot, and the
+//          group still has its first configuration. P's node then keeps its data only as a retained replica.
 // Tested:  test/unit/multiraft/discard-decision.test.ts, test/sim/scenarios/last-intact-replica.test.ts
 /** Returns undefined if the discard may rely on one of `copies`, because the group will keep it. */
 function leaderBlocker(replica: ReplicaFacts, copies: ReplicaFacts['copies']): DiscardBlocker | undefined {
