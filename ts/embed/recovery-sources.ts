@@ -206,9 +206,19 @@ function contradicts(other: SurvivingReplica, replica: SurvivingReplica): boolea
   const { commit, last } = replica.log;
   if (replica.hasConflict && other.log.last.term > last.term) return true;
   if (other.log.commit < commit) return false;
-  // Two histories can reach the same term at the same index, but their entries then differ at least in their time.
-  const [ours, theirs] = [checksumAt(replica, commit), checksumAt(other, commit)];
-  return lacksCommitted(other.log, replica.log) || (ours !== undefined && theirs !== undefined && ours !== theirs);
+  return lacksCommitted(other.log, replica.log) || haveDifferentEntries(other, replica, commit);
+}
+
+/**
+ * Compares the entries up to `lastIndex` that both logs have. One entry would not suffice, because two histories can
+ * have the same entry at the same index, term and time after they have diverged.
+ */
+function haveDifferentEntries(a: SurvivingReplica, b: SurvivingReplica, lastIndex: number): boolean {
+  for (let index = lastIndex; ; index--) {
+    const [ours, theirs] = [checksumAt(a, index), checksumAt(b, index)];
+    if (ours === undefined || theirs === undefined) return false;
+    if (ours !== theirs) return true;
+  }
 }
 
 /** Returns undefined if the log does not have the entry, or if the replica has no state. */

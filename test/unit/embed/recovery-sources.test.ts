@@ -33,7 +33,8 @@ interface ReplicaSpec {
   readonly diverged?: readonly number[];
   readonly isDamaged?: boolean;
   readonly hasConflict?: boolean;
-  readonly checksum?: number;
+  /** One for each retained entry. Default: its term. */
+  readonly checksums?: readonly number[];
 }
 
 function keysAt(range: string, index: number) {
@@ -63,7 +64,7 @@ function replica(nodeId: number, group: number, spec: ReplicaSpec): SurvivingRep
     revision: 0,
     ...(keys !== 'system' && { keys: keysAt(keys ?? '', stateIndex) }),
     splitOff: Object.entries(spec.splitOff ?? {}).map(([index, range]) => keysAt(range, Number(index))),
-    checksums: Uint32Array.from(retained, ({ term }) => spec.checksum ?? term),
+    checksums: Uint32Array.from(spec.checksums ?? retained.map(({ term }) => term)),
   };
   return {
     group,
@@ -298,8 +299,14 @@ const HISTORIES: readonly (readonly [name: string, a: ReplicaSpec, b: ReplicaSpe
   ['a compacted log of an earlier term', { log: '12', commit: 2 }, { log: '1111', compacted: 4 }, true],
   [
     'equal terms with different entries',
-    { log: '11', commit: 2, keys: '-', checksum: 7 },
+    { log: '11', commit: 2, keys: '-', checksums: [1, 7] },
     { log: '111', commit: 3, keys: '-' },
+    true,
+  ],
+  [
+    'an equal entry after different ones',
+    { log: '111', commit: 3, keys: '-', checksums: [1, 7, 1] },
+    { log: '1111', commit: 4, keys: '-' },
     true,
   ],
   [
