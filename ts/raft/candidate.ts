@@ -95,7 +95,8 @@ export class CandidateState {
    */
   isElectionDue(role: Role): boolean {
     const { allVoters } = this.#log.confs.current;
-    // Once it is a candidate, a sole voter only waits for its own vote to become durable.
+    // Once it is a candidate, a sole voter only waits for its own vote to become durable. One that cannot campaign
+    // follows the timer, or it would forget on each tick the learner that is sending it the state.
     if (allVoters.length === 1 && allVoters[0] === this.#config.id && this.canCampaign) return role === 'follower';
     return this.#electionElapsed >= this.#randomizedTimeout + HEALTH.indexOf(this.health) * this.#config.electionTicks;
   }
