@@ -405,8 +405,9 @@ export class LeaderState {
       this.#mayHaveMessages = true;
     }
     if (this.#catchUpLimiter.tick()) this.#mayHaveMessages = true;
-    this.#transfer.tick();
+    // The tick in which the transfer times out also needs a Ready, because a removed leader must then step down.
     if (this.#transfer.transferee !== 0) this.#mayHaveMessages = true;
+    this.#transfer.tick();
     if (!this.#checkQuorum.tick(afterPause)) return true;
     const { id } = this.#config;
     const isActive = (voter: ReplicaId) => voter === id || this.#followers.get(voter)?.active === true;

@@ -7,7 +7,7 @@
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import type { Health } from '../../../ts/raft/index.js';
+import type { Health, RaftNode } from '../../../ts/raft/index.js';
 import { DEFAULT_CONFIG, TestCluster } from './harness.js';
 
 const ELECTION_TICKS = DEFAULT_CONFIG.electionTicks;
@@ -39,6 +39,32 @@ describe('leadership transfer', () => {
       assert.equal(leader.transferee, 2);
       leader[event](2);
       assert.equal(leader.transferee, 0);
+    });
+
+  // Each event ends the transfer. No heartbeat is due at the timeout, because a heartbeat would also cause a Ready.
+  const TRANSFER_FAILURES: Record<string, (cluster: TestCluster, leader: RaftNode) => void> = {
+    timeout: (cluster) => cluster.tick(1, ELECTION_TICKS),
+    'lost connection': (_, leader) => leader.onUnreachable(leader.transferee),
+    'lost log': (_, leader) => leader.onPeerLostLog(leader.transferee),
+    'forced snapshot': (_, leader) => leader.forceSnapshot(leader.transferee),
+  };
+  for (const [cause, failTransfer] of Object.entries(TRANSFER_FAILURES))
+    test(`a removed leader steps down in the turn in which its transfer fails: ${cause}`, () => {
+      const cluster = new TestCluster({ voters: [1, 2], heartbeatTicks: ELECTION_TICKS - 1, checkQuorum: false });
+      cluster.elect(1);
+      const leader = cluster.raft(1);
+      assert.equal(cluster.replica(1).changeMembers({ voters: [2], learners: [] }), null);
+      cluster.turn(1);
+      // One round trip commits the joint configuration, and the next the final one.
+      for (let roundTrip = 0; roundTrip < 2; roundTrip++) {
+        cluster.deliver(1, 2);
+        cluster.deliver(2, 1);
+      }
+      assert.deepEqual([leader.role, leader.transferee], ['leader', 2]);
+      failTransfer(cluster, leader);
+      cluster.turn(1);
+      assert.equal(leader.role, 'follower');
+      assert.deepEqual(leader.propose(1), { rejected: 'not-leader' });
     });
 
   test('with followers of mixed health, the healthiest one that can campaign becomes the leader', () => {
