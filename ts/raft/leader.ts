@@ -180,7 +180,8 @@ export class LeaderState {
 
   /** Appends an entry, and returns its index or the reason for rejecting it. See `RaftNode.propose`. */
   propose(bytes: number, exemptBytes = 0): ProposeResult {
-    if (this.#transfer.sentTimeoutNow) return { rejected: 'not-leader' };
+    // A removed leader may step down before it has sent the entry, whose outcome would then be unknown to its client.
+    if (this.#transfer.sentTimeoutNow || this.isRemoved) return { rejected: 'not-leader' };
     const uncommitted = this.#log.uncommittedBytes - exemptBytes;
     // An entry that is larger than the limit is accepted once nothing else is uncommitted.
     if (uncommitted > 0 && uncommitted + bytes > this.#config.uncommittedBytesMax)

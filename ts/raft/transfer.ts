@@ -18,8 +18,8 @@ const BACKOFF_TIMEOUTS_MAX = 32;
 // so that it can respond to those writes, and it rejects proposals from then on. It waits for its own disk for at most
 // half the timeout.
 //
-// If the transferee does not take over within an election timeout, the leader aborts the transfer and resumes. Because
-// each attempt delays requests, the backoff doubles after every failure.
+// If the transferee does not take over within an election timeout, the leader aborts the transfer and resumes, or steps
+// down if it has been removed. Because each attempt delays requests, the backoff doubles after every failure.
 /** The state of a leader's transfer attempts: the transferee, the timeout and the retry backoff. */
 export class LeadershipTransfer {
   readonly #timeoutTicks: number;

@@ -228,6 +228,21 @@ test('a removed follower or learner reports the role "removed"', async () => {
   }
 });
 
+test('a write that waits for the transfer of a removed leader is rejected as not applied if the transfer fails', async () => {
+  await using sim = await Simulation.start({ seed: 1 });
+  const client = new FrameClient(sim);
+  const leader = sim.waitForLeader();
+  sim.run(1_000);
+  client.send(leader, membersFrame({ type: 'remove', id: leader }));
+  sim.runUntil(() => raft(sim, leader).transferee !== 0, 'the transfer');
+  sim.hub.partitionOneWay(leader, raft(sim, leader).transferee);
+  const write = client.send(leader, putFrame([{ key: 'k', value: 'v' }], { deadlineMs: 10_000 }));
+  sim.runUntil(() => client.responses.has(write), 'the response');
+  const response = client.responses.get(write);
+  assert.ok(response?.kind === 'error');
+  assert.deepEqual([response.error.code, response.error.outcome], ['ERAFT_NOT_LEADER', 'not-applied']);
+});
+
 test('a removed leader redirects its clients to the new leader', async () => {
   await using sim = await Simulation.start({ seed: 539 });
   const client = new FrameClient(sim);

@@ -43,13 +43,16 @@ describe('leadership transfer', () => {
 
   // Each event ends the transfer. No heartbeat is due at the timeout, because a heartbeat would also cause a Ready.
   const TRANSFER_FAILURES: Record<string, (cluster: TestCluster, leader: RaftNode) => void> = {
-    timeout: (cluster) => cluster.tick(1, ELECTION_TICKS),
+    timeout(cluster, leader) {
+      cluster.tick(1, ELECTION_TICKS - 1);
+      leader.tick();
+    },
     'lost connection': (_, leader) => leader.onUnreachable(leader.transferee),
     'lost log': (_, leader) => leader.onPeerLostLog(leader.transferee),
     'forced snapshot': (_, leader) => leader.forceSnapshot(leader.transferee),
   };
   for (const [cause, failTransfer] of Object.entries(TRANSFER_FAILURES))
-    test(`a removed leader steps down in the turn in which its transfer fails: ${cause}`, () => {
+    test(`a removed leader whose transfer fails accepts no entry, and steps down at once: ${cause}`, () => {
       const cluster = new TestCluster({ voters: [1, 2], heartbeatTicks: ELECTION_TICKS - 1, checkQuorum: false });
       cluster.elect(1);
       const leader = cluster.raft(1);
@@ -62,9 +65,10 @@ describe('leadership transfer', () => {
       }
       assert.deepEqual([leader.role, leader.transferee], ['leader', 2]);
       failTransfer(cluster, leader);
+      // The requests that waited for the transfer are proposed before the next Ready.
+      assert.deepEqual(leader.propose(1), { rejected: 'not-leader' });
       cluster.turn(1);
       assert.equal(leader.role, 'follower');
-      assert.deepEqual(leader.propose(1), { rejected: 'not-leader' });
     });
 
   test('with followers of mixed health, the healthiest one that can campaign becomes the leader', () => {
