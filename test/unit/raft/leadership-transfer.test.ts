@@ -52,7 +52,7 @@ describe('leadership transfer', () => {
     'forced snapshot': (_, leader) => leader.forceSnapshot(leader.transferee),
   };
   for (const [cause, failTransfer] of Object.entries(TRANSFER_FAILURES))
-    test(`a removed leader whose transfer fails accepts no entry, and steps down at once: ${cause}`, () => {
+    test(`a removed leader whose transfer fails rejects commands, and steps down at once: ${cause}`, () => {
       const cluster = new TestCluster({ voters: [1, 2], heartbeatTicks: ELECTION_TICKS - 1, checkQuorum: false });
       cluster.elect(1);
       const leader = cluster.raft(1);
