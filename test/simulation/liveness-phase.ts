@@ -425,12 +425,12 @@ export class LivenessPhase {
   }
 
   /**
-   * With a single shard, a new node may have to receive the whole log of the run. With small appends, it can be a slow
-   * learner as above. Its replacement must then finish after the clients have stopped.
+   * A new node can be a slow learner as above, and its replacement must then finish after the clients have stopped.
+   * With a single shard, it may have to receive the whole log of the run, so small appends are enough for that.
    */
   #awaitReplacementsUnderLoad(): Promise<void> {
     const { cluster, stepper, nodeReplacer, options } = this.#deps;
-    const mayBeSlow = !this.#hasShards && options.appendBytesMax <= SMALL_APPEND_BYTES;
+    const mayBeSlow = options.appendBytesMax <= (this.#hasShards ? TINY_APPEND_BYTES : SMALL_APPEND_BYTES);
     const end = mayBeSlow ? cluster.time.now() + TINY_APPEND_WAIT_MS : Number.POSITIVE_INFINITY;
     const hasSlowLearner = watchForSlowLearner(cluster);
     return stepper.runUntil(
