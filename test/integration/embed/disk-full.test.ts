@@ -43,7 +43,16 @@ async function runOnSmallDisk(child: string, scenario = ''): Promise<void> {
 test('reads succeed while the disk is full, and writes resume after space is freed', () =>
   runOnSmallDisk('./disk-full-child.js'));
 
-for (const scenario of ['refused writes', 'collection', 'restart', 'other file', 'failed compaction', 'quota'])
+for (const scenario of [
+  'refused writes',
+  'collection',
+  'restart',
+  'restart with a long log',
+  'restart with a long log and a quota',
+  'other file',
+  'failed compaction',
+  'quota',
+])
   test(`writes resume after a deletion on a full disk: ${scenario}`, () =>
     runOnSmallDisk('./disk-reserve-child.js', scenario));
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { createHash, randomBytes } from 'node:crypto';
-import { existsSync, statfsSync, writeFileSync } from 'node:fs';
+import { existsSync, readdirSync, statfsSync, statSync, writeFileSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
@@ -10,6 +10,8 @@ import { EraftError } from '../../../ts/base/errors.js';
 import { Store } from '../../../ts/embed/store.js';
 
 const VALUE_BYTES = 50_000;
+/** The size limit of a WAL segment on a disk of 200 MiB, whose reserve is 50 MiB. */
+const SEGMENT_BYTES_MAX = 4 * 1024 * 1024;
 const [disk = '', scenario = ''] = process.argv.slice(2);
 const dir = join(disk, 'store');
 const { ERAFT_DISK_FAULTS } = process.env;
@@ -39,6 +41,20 @@ function freeBytes(): number {
   return bavail * bsize;
 }
 
+/** A restart allocates a segment, which stays until writes have filled it. It must leave space for a compaction. */
+async function deleteAndRestart(): Promise<void> {
+  await deleteHalf();
+  await store.close();
+  const log = join(dir, 'log');
+  const segments = () => readdirSync(log).filter((name) => name.endsWith('.log'));
+  const older = segments();
+  store = await Store.open({ dir });
+  for (const name of segments().filter((each) => !older.includes(each))) {
+    const bytes = statSync(join(log, name), { throwIfNoEntry: false })?.size ?? 0;
+    assert.ok(bytes <= SEGMENT_BYTES_MAX, `${name} has ${bytes} bytes`);
+  }
+}
+
 let count = 0;
 while ((await Promise.all(range(16).map(() => tryWrite(count++)))).every(Boolean));
 const deleteHalf = () => Promise.all(range(count / 2).map((n) => store.delete(keyOf(2 * n))));
@@ -61,18 +77,16 @@ const REMEDIES: Record<string, () => Promise<unknown>> = {
     while (existsSync(faultFlag('compaction'))) await setTimeout(50);
   },
   collection: () => store.redis('DEL', 'hash'),
-  async restart() {
-    await deleteHalf();
-    await store.close();
-    store = await Store.open({ dir });
-  },
+  restart: deleteAndRestart,
+  'restart with a long log': deleteAndRestart,
+  'restart with a long log and a quota': deleteAndRestart,
   async 'other file'() {
     // The store releases its reserve file to a flush, and the filler must not take that space too.
     await writeFile(join(disk, 'filler'), Buffer.alloc(freeBytes())).catch(({ code }) => assert.equal(code, 'ENOSPC'));
     await store.deleteRange({ gte: '0' });
   },
 };
-assert.equal((await store.compact())[0]?.state, 'started');
+if (!scenario.includes('long log')) assert.equal((await store.compact())[0]?.state, 'started');
 await (REMEDIES[scenario] ?? assert.fail(scenario))();
 for (const n of range(count / 4)) while (!(await tryWrite(count + n))) await setTimeout(50);
 await store.close();

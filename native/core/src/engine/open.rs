@@ -160,6 +160,8 @@ fn open_locked(
     });
     let damage = DamageFile::load(DataDir::new(fs.clone(), dir.clone()))?;
     let files = store_files(&dir, options, &identity)?;
+    let segment_limit = (options.memory_disk.is_none())
+        .then(|| reserve::initial_segment_limit(&*fs, &dir, &files.options.quota));
     let is_rebuildable =
         |error: &EngineError| options.rebuild_store && error.cause == Some(Cause::StoreDamaged);
     // If peers can rebuild the store, its error leads to `open_without_store` below.
@@ -181,6 +183,7 @@ fn open_locked(
             subscribers,
             store,
             recovered_wal.take(),
+            segment_limit,
         )
         .map_err(|error| wal_open_error(&dir, &identity, error))
     };
@@ -342,6 +345,7 @@ fn open_log(
     subscribers: &Arc<Subscribers>,
     store: &Store,
     recovered: Option<RecoveredWal>,
+    initial_segment_limit: Option<u64>,
 ) -> Result<reconcile::OpenedWal, WalError> {
     let path = options.dir.join(LOG_DIR);
     let clock = clock.clone();
@@ -349,6 +353,7 @@ fn open_log(
     let log_options = WalOptions {
         segment_bytes: options.segment_bytes,
         segment_bytes_first: Some(FIRST_SEGMENT_BYTES.min(options.segment_bytes)),
+        initial_segment_limit,
         growth_threshold_bytes: match options.flush_log_bytes <= FIRST_SEGMENT_BYTES {
             true => SMALL_WAL_BYTES,
             false => 0,

@@ -24,10 +24,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use super::completions::Subscribers;
-use super::data_dir::DataDir;
+use super::data_dir::{DataDir, LOG_DIR};
 use super::error::{EngineError, ErrorCode};
 use crate::store::CompactionSpace;
-use crate::sys::{self, FileSystem, OpenMode, Quota, Space};
+use crate::sys::{self, File, FileSystem, OpenMode, Quota, Space};
 use crate::wal::Wal;
 
 const MIB: u64 = 1024 * 1024;
@@ -48,6 +48,8 @@ const PROBE_BYTES_MIN: u64 = 256 * MIB;
 const PROBE_BYTES_MAX: u64 = 2048 * MIB;
 /// While no quota is known, the data directory grows by at least this much between two probes.
 const PROBE_STEP_BYTES_MIN: u64 = 16 * MIB;
+/// A WAL up to this size starts with small segments anyway, so its start needs no probe.
+const UNPROBED_LOG_BYTES_MAX: u64 = 4 * MIB;
 /// How often a node that has lacked space measures its quota again, which may have been raised.
 const PROBE_INTERVAL_MS: u64 = 5_000;
 /// The reserve file holds at most this much space for a compaction.
@@ -204,12 +206,8 @@ impl DiskSpace {
         self.should_probe_again
             .store(is_full && !was_known, Ordering::Relaxed);
         let dir = self.dir.path();
-        let open = |mode| self.dir.fs().open(&dir.join(RESERVE_FILE), mode);
-        // A quarter of the free space cannot fill the disk, so only a quota makes the probe fail.
-        let bytes = used_bytes
-            .clamp(PROBE_BYTES_MIN, PROBE_BYTES_MAX)
-            .min(Space::of(dir).free_bytes / 4);
-        let file = open(OpenMode::Write).or_else(|_| open(OpenMode::Create));
+        let bytes = probe_bytes(dir, used_bytes);
+        let file = open_for_probe(self.dir.fs(), dir);
         last.at_ms = at_ms;
         // Only a probe that could not start is repeated at once. Any other may have left its
         // space allocated.
@@ -251,10 +249,7 @@ impl DiskSpace {
         };
         self.should_probe_again
             .fetch_or(!self.has_room(), Ordering::Relaxed);
-        // The WAL preallocates its segments, which must not take much of a small or nearly full
-        // disk. Limit each to about four table files, or an eighth of the free space.
-        self.wal
-            .limit_segments((4 * space.file_bytes_max()).min(free_bytes / 8));
+        self.wal.limit_segments(segment_limit(space));
         !self.has_room() || reserve_file_bytes < self.file_target_bytes()
     }
 
@@ -336,6 +331,40 @@ fn reserve_for(disk_bytes: u64, store_bytes: u64) -> u64 {
     (disk_bytes / 4)
         .min(2048 * MIB + disk_bytes / 100)
         .min(256 * MIB + store_bytes)
+}
+
+/// The WAL preallocates its segments, which must not take much of a small or nearly full disk. Each
+/// is limited to about four table files, or an eighth of the free space.
+fn segment_limit(space: Space) -> u64 {
+    (4 * space.file_bytes_max()).min(space.free_bytes / 8)
+}
+
+/// Returns the `segment_limit` for a WAL that is about to start. Without it, the first segment and
+/// its spare could take the whole reserve. The segment would be freed only once writes had filled
+/// it, and writes would wait for a compaction that no longer fits.
+///
+/// May probe for a quota, so call it before the store is opened and can write.
+pub(super) fn initial_segment_limit(fs: &dyn FileSystem, dir: &Path, quota: &Quota) -> u64 {
+    let log_bytes = sys::used_bytes(&dir.join(LOG_DIR));
+    if log_bytes > UNPROBED_LOG_BYTES_MAX
+        && let Ok(file) = open_for_probe(fs, dir)
+    {
+        // If this fails, maintenance probes again.
+        let _ = quota.probe(dir, &*file, probe_bytes(dir, log_bytes));
+    }
+    segment_limit(quota.space_of(dir))
+}
+
+fn open_for_probe(fs: &dyn FileSystem, dir: &Path) -> io::Result<Arc<dyn File>> {
+    let open = |mode| fs.open(&dir.join(RESERVE_FILE), mode);
+    open(OpenMode::Write).or_else(|_| open(OpenMode::Create))
+}
+
+/// A quarter of the free space cannot fill the disk, so only a quota makes the probe fail.
+fn probe_bytes(dir: &Path, used_bytes: u64) -> u64 {
+    used_bytes
+        .clamp(PROBE_BYTES_MIN, PROBE_BYTES_MAX)
+        .min(Space::of(dir).free_bytes / 4)
 }
 
 /// Deletes the reserve file to free its space.

@@ -32,6 +32,7 @@ pub(crate) use permissions::{
 };
 pub use prng::Prng;
 pub use quota::Quota;
+pub(crate) use quota::used_bytes;
 pub use real::RealFileSystem;
 pub(crate) use real::lock_without_writing;
 pub(crate) use space::Space;

@@ -56,7 +56,8 @@ impl Quota {
     }
 }
 
-fn used_bytes(dir: &Path) -> u64 {
+/// Returns the disk space of the files under `dir`, without those that cannot be read.
+pub(crate) fn used_bytes(dir: &Path) -> u64 {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let sizes = entries.map(|entry| match entry.metadata() {
         Ok(metadata) if metadata.is_dir() => used_bytes(&entry.path()),

@@ -68,6 +68,7 @@ pub fn start(
     recovered: Recovered,
 ) -> Result<(SharedState, Writer, Preallocator), WalError> {
     let mut state = recovered.state;
+    state.segment_bytes_max = options.initial_segment_limit;
     // Cache the space that all groups' Raft configurations take in a checkpoint.
     state.total_conf_item_bytes = state.sum_conf_item_bytes();
     let file_names = fs.list(dir).map_err(WalError::io("list", dir))?;

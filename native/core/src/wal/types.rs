@@ -21,6 +21,9 @@ pub struct WalOptions {
     /// existing ones together, up to `segment_bytes`. A small WAL then uses little disk space. A
     /// segment is made larger if a record requires it.
     pub segment_bytes_first: Option<u64>,
+    /// The limit of `Wal::limit_segments` until its first call. It covers the segment and the spare
+    /// that the WAL allocates when it starts.
+    pub initial_segment_limit: Option<u64>,
     /// Segments keep the size `segment_bytes_first` until the WAL exceeds this size, so that a
     /// small WAL opens quickly. Only the bytes above it count toward the size of a new segment.
     /// Ignored without `segment_bytes_first`.
@@ -57,6 +60,7 @@ impl WalOptions {
         WalOptions {
             segment_bytes,
             segment_bytes_first: None,
+            initial_segment_limit: None,
             growth_threshold_bytes: 0,
             tail_bytes: 4096,
             frame_bytes_max: 4096,

@@ -250,6 +250,7 @@ impl DataDir {
             tail_bytes: self.options.tail_bytes,
             frame_bytes_max: self.options.frame_bytes_max,
             segment_bytes_first: None,
+            initial_segment_limit: None,
             growth_threshold_bytes: 0,
             threads: false,
             direct_io: false,

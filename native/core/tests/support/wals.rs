@@ -33,6 +33,7 @@ pub fn default_options() -> WalOptions {
         segment_bytes: SEGMENT_BYTES,
         // All segments have the full size, instead of starting small and growing with the log.
         segment_bytes_first: None,
+        initial_segment_limit: None,
         growth_threshold_bytes: 0, // Ignored, because segments do not grow.
         tail_bytes: TAIL_BYTES,
         frame_bytes_max: FRAME_BYTES_MAX,

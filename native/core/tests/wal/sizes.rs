@@ -76,6 +76,24 @@ fn a_small_wal_stays_small_across_many_restarts() {
 }
 
 #[test]
+fn a_restart_allocates_no_segment_above_the_initial_limit() {
+    let wal = TestWal::with_options(options_with_growing_segments());
+    (1..=200).for_each(|index| append(&wal, index));
+    wal.close().unwrap();
+    let log_bytes = wal.disk.used_bytes();
+
+    let limit = 2 * FIRST_SEGMENT_BYTES;
+    let options = WalOptions {
+        initial_segment_limit: Some(limit),
+        ..options_with_growing_segments()
+    };
+    let restarted = TestWal::open(&wal.disk, options).unwrap();
+    restarted.run_until_idle(); // Preallocates the next segment.
+
+    assert!(restarted.disk.used_bytes() <= log_bytes + 2 * limit);
+}
+
+#[test]
 fn a_large_entry_immediately_gets_a_large_enough_segment() {
     let wal = TestWal::with_options(options_with_growing_segments());
     wal.run_until_idle(); // Preallocates the next segment.
