@@ -1,6 +1,7 @@
 //! The disk quotas of Unix users and groups, which `statvfs` ignores. Querying them differs by file
 //! system, and sandboxes forbid it, so they are found by allocating space for a moment.
 
+use std::collections::HashSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -56,13 +57,41 @@ impl Quota {
     }
 }
 
-/// Returns the disk space of the files under `dir`, without those that cannot be read.
+/// Returns the disk space of the files under `dir`, without those that cannot be read. A file with
+/// several links counts once: each table has two while the store opens (see `unlisted_tables`).
 pub(crate) fn used_bytes(dir: &Path) -> u64 {
+    used_bytes_except(dir, &mut HashSet::new())
+}
+
+fn used_bytes_except(dir: &Path, counted_inodes: &mut HashSet<u64>) -> u64 {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let sizes = entries.map(|entry| match entry.metadata() {
-        Ok(metadata) if metadata.is_dir() => used_bytes(&entry.path()),
+        Ok(metadata) if metadata.is_dir() => used_bytes_except(&entry.path(), counted_inodes),
+        Ok(metadata) if metadata.nlink() > 1 && !counted_inodes.insert(metadata.ino()) => 0,
         // `st_blocks` counts units of 512 bytes on every file system.
         metadata => metadata.map_or(0, |metadata| 512 * metadata.blocks()),
     });
     sizes.sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn a_second_link_to_a_file_uses_no_space() {
+        let dir = tempfile::tempdir().unwrap();
+        let [file, links] = ["file", "links"].map(|name| dir.path().join(name));
+        fs::write(&file, vec![1; 64 * 1024]).unwrap();
+        fs::File::open(&file).unwrap().sync_all().unwrap();
+        let file_bytes = used_bytes(dir.path());
+
+        fs::create_dir(&links).unwrap();
+        fs::hard_link(&file, links.join("file")).unwrap();
+
+        assert!(file_bytes > 0);
+        assert_eq!(used_bytes(dir.path()), file_bytes);
+    }
 }
