@@ -41,7 +41,7 @@ function freeBytes(): number {
   return bavail * bsize;
 }
 
-/** A restart allocates a segment, which stays until writes have filled it. It must leave space for a compaction. */
+/** Also checks that the restart has allocated no segment that takes the space of a compaction. */
 async function deleteAndRestart(): Promise<void> {
   await deleteHalf();
   await store.close();
@@ -86,6 +86,7 @@ const REMEDIES: Record<string, () => Promise<unknown>> = {
     await store.deleteRange({ gte: '0' });
   },
 };
+// Without this call, the log keeps the entries that have filled the disk.
 if (!scenario.includes('long log')) assert.equal((await store.compact())[0]?.state, 'started');
 await (REMEDIES[scenario] ?? assert.fail(scenario))();
 for (const n of range(count / 4)) while (!(await tryWrite(count + n))) await setTimeout(50);

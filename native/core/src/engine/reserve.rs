@@ -122,13 +122,14 @@ impl DiskSpace {
             wal,
             subscribers,
             is_in_memory,
+            // Stores that start together under one quota falsify each other's probes.
+            should_probe_again: AtomicBool::new(quota.is_known()),
             quota,
             reserve_file_bytes: AtomicU64::new(reserve_file_bytes),
             store_bytes: AtomicU64::new(store_bytes),
             compaction_space: Default::default(),
             budget: Default::default(),
             is_allocation_failing: Default::default(),
-            should_probe_again: Default::default(),
             store_full: Default::default(),
             store_full_update: Default::default(),
         };
@@ -333,23 +334,25 @@ fn reserve_for(disk_bytes: u64, store_bytes: u64) -> u64 {
         .min(256 * MIB + store_bytes)
 }
 
-/// The WAL preallocates its segments, which must not take much of a small or nearly full disk. Each
-/// is limited to about four table files, or an eighth of the free space.
+/// The WAL preallocates its segments, which must not take much of a small or nearly full disk. The
+/// WAL rounds this size limit up to a power of two.
 fn segment_limit(space: Space) -> u64 {
     (4 * space.file_bytes_max()).min(space.free_bytes / 8)
 }
 
-/// Returns the `segment_limit` for a WAL that is about to start. Without it, the first segment and
-/// its spare could take the whole reserve. The segment would be freed only once writes had filled
-/// it, and writes would wait for a compaction that no longer fits.
+/// Returns the `segment_limit` for a WAL that is about to start. Its first segment and its spare
+/// would otherwise each be as large as the recovered log, and could take the whole reserve. That is
+/// a deadlock: the segment is freed only once writes have filled it, and writes are refused until
+/// RocksDB has compacted the deleted rows, for which no space is left.
 ///
-/// May probe for a quota, so call it before the store is opened and can write.
+/// Call it before the store is opened. A probe briefly takes all that a quota allows, which would
+/// make RocksDB's writes fail.
 pub(super) fn initial_segment_limit(fs: &dyn FileSystem, dir: &Path, quota: &Quota) -> u64 {
     let log_bytes = sys::used_bytes(&dir.join(LOG_DIR));
     if log_bytes > UNPROBED_LOG_BYTES_MAX
         && let Ok(file) = open_for_probe(fs, dir)
     {
-        // If this fails, maintenance probes again.
+        // If this fails, `DiskSpace::probe_quota` finds the quota later.
         let _ = quota.probe(dir, &*file, probe_bytes(dir, log_bytes));
     }
     segment_limit(quota.space_of(dir))
@@ -360,7 +363,8 @@ fn open_for_probe(fs: &dyn FileSystem, dir: &Path) -> io::Result<Arc<dyn File>> 
     open(OpenMode::Write).or_else(|_| open(OpenMode::Create))
 }
 
-/// A quarter of the free space cannot fill the disk, so only a quota makes the probe fail.
+/// Returns how much a probe tries to allocate. A quarter of the free space cannot fill the disk, so
+/// only a quota makes the probe fail.
 fn probe_bytes(dir: &Path, used_bytes: u64) -> u64 {
     used_bytes
         .clamp(PROBE_BYTES_MIN, PROBE_BYTES_MAX)

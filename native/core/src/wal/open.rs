@@ -74,8 +74,8 @@ pub fn start(
     let file_names = fs.list(dir).map_err(WalError::io("list", dir))?;
     remove_obsolete_files(&*fs, dir, &file_names, &state)?;
     // Do not reuse a spare that is much larger than the WAL currently needs.
-    let next_segment_bytes = state.next_segment_bytes(&options);
-    let accepted_sizes = next_segment_bytes..=(2 * next_segment_bytes).min(options.segment_bytes);
+    let (min_bytes, max_bytes) = state.reusable_sizes(&options).into_inner();
+    let accepted_sizes = min_bytes..=max_bytes.min(2 * min_bytes);
     let (spares, last_spare_number) = adopt_spares(&*fs, dir, &file_names, &accepted_sizes)?;
     state.spares = spares;
     let shared = SharedState::new(state, notify, options.clock_micros.clone());

@@ -202,8 +202,8 @@ impl Preallocator {
         needs_spare: bool,
     ) -> Result<(), WalError> {
         let bytes = segment.bytes();
-        let min_bytes = shared.state.lock().next_segment_bytes(&self.options);
-        let has_suitable_size = (min_bytes..=self.options.segment_bytes).contains(&bytes);
+        let reusable_sizes = shared.state.lock().reusable_sizes(&self.options);
+        let has_suitable_size = reusable_sizes.contains(&bytes);
         // A file must not be reused while a reader still holds it. No new reader can appear,
         // because the segment is no longer in `State::segments`.
         let has_no_readers = Arc::strong_count(segment) == 1;

@@ -8,6 +8,7 @@
 //! The lock is held only for bookkeeping, never during a system call or while records are copied.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -335,6 +336,17 @@ impl State {
         preferred_bytes
             .next_power_of_two()
             .min(options.segment_bytes)
+    }
+
+    /// Returns the sizes of the existing files that may become the next segment. A file from before
+    /// `segment_bytes_max` was lowered may be too large.
+    pub fn reusable_sizes(&self, options: &WalOptions) -> RangeInclusive<u64> {
+        let next_bytes = self.next_segment_bytes(options);
+        let limit = self.segment_bytes_max.unwrap_or(options.segment_bytes);
+        next_bytes
+            ..=limit
+                .next_power_of_two()
+                .clamp(next_bytes, options.segment_bytes)
     }
 
     /// Returns the minimum size of a new segment that can hold the next queued write, rounded up to

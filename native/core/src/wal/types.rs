@@ -21,8 +21,8 @@ pub struct WalOptions {
     /// existing ones together, up to `segment_bytes`. A small WAL then uses little disk space. A
     /// segment is made larger if a record requires it.
     pub segment_bytes_first: Option<u64>,
-    /// The limit of `Wal::limit_segments` until its first call. It covers the segment and the spare
-    /// that the WAL allocates when it starts.
+    /// Limits the size of each new segment until the first call of `Wal::limit_segments`, which
+    /// comes too late for the files that a start allocates. Ignored without `segment_bytes_first`.
     pub initial_segment_limit: Option<u64>,
     /// Segments keep the size `segment_bytes_first` until the WAL exceeds this size, so that a
     /// small WAL opens quickly. Only the bytes above it count toward the size of a new segment.

@@ -94,6 +94,27 @@ fn a_restart_allocates_no_segment_above_the_initial_limit() {
 }
 
 #[test]
+fn a_segment_above_a_lowered_limit_is_not_recycled() {
+    let wal = TestWal::with_options(options_with_growing_segments());
+    (1..=200).for_each(|index| append(&wal, index));
+
+    let limit = 2 * FIRST_SEGMENT_BYTES;
+    wal.limit_segments(limit);
+    // These entries fill the large segment and the large spare that exist already.
+    for index in 201..=1500 {
+        append(&wal, index);
+        wal.compact_through(GROUP_1, index - 1);
+    }
+
+    // The active segment, the one before it, and two spares.
+    assert!(
+        wal.disk.used_bytes() <= 4 * limit,
+        "{}",
+        wal.disk.used_bytes()
+    );
+}
+
+#[test]
 fn a_large_entry_immediately_gets_a_large_enough_segment() {
     let wal = TestWal::with_options(options_with_growing_segments());
     wal.run_until_idle(); // Preallocates the next segment.
