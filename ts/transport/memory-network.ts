@@ -182,7 +182,7 @@ export class MemoryHub {
   }
 
   #deliver(from: MemoryNetwork, to: MemoryNetwork, frame: Uint8Array): void {
-    if (this.#endpoints.get(to.id) !== to || this.#endpoints.get(from.id) !== from || !to.connected(from.id)) return;
+    if (this.#endpoints.get(to.id) !== to || this.#endpoints.get(from.id) !== from || !to.isOpen(from.id)) return;
     to.eventLoop.poll(() => {
       this.onDelivery?.(from.id, to.id, frame);
       const mutate = this.corrupt?.(from.id, to.id, frame) ?? null;
@@ -234,7 +234,7 @@ export class MemoryHub {
   }
 
   #connect(a: MemoryNetwork, b: MemoryNetwork): void {
-    if (a.connected(b.id) || a.handler === null || b.handler === null) return;
+    if (a.isOpen(b.id) || a.handler === null || b.handler === null) return;
     if (this.isPartitioned(a.id, b.id) || this.isPartitioned(b.id, a.id)) return;
     if (a.eventLoop.paused || b.eventLoop.paused) return;
     const helloOfA = a.handler.hello(b.id);
@@ -298,6 +298,8 @@ export class MemoryNetwork implements Network {
   lingerMs = 0;
   readonly #hub: MemoryHub;
   readonly #connected = new Set<NodeId>();
+  /** Peers that disconnected while this process was paused. As over TCP, it learns that only in its poll phase. */
+  readonly #unnoticedDisconnects = new Set<NodeId>();
   /**
    * Peers whose frames are discarded. After a corrupted length field, a real connection would wait for the rest of that
    * frame, and would take later frames for it.
@@ -351,7 +353,7 @@ export class MemoryNetwork implements Network {
   }
 
   connected(id: NodeId): boolean {
-    return this.#connected.has(id);
+    return this.#connected.has(id) || this.#unnoticedDisconnects.has(id);
   }
 
   queuedBytes(id: NodeId): number {
@@ -372,6 +374,11 @@ export class MemoryNetwork implements Network {
 
   // ---- Called by the hub
 
+  /** Returns whether the connection exists, which a paused process may not know. */
+  isOpen(id: NodeId): boolean {
+    return this.#connected.has(id);
+  }
+
   markConnected(id: NodeId): void {
     this.#connected.add(id);
     // Null clears the error that was reported earlier.
@@ -381,7 +388,12 @@ export class MemoryNetwork implements Network {
 
   markDisconnected(id: NodeId): void {
     this.#desynchronized.delete(id);
-    if (this.#connected.delete(id)) this.eventLoop.poll(() => this.handler?.onConnected(id, /* connected */ false));
+    if (!this.#connected.delete(id)) return;
+    this.#unnoticedDisconnects.add(id);
+    this.eventLoop.poll(() => {
+      this.#unnoticedDisconnects.delete(id);
+      this.handler?.onConnected(id, /* connected */ false);
+    });
   }
 
   sendHello(to: NodeId): void {

@@ -78,3 +78,16 @@ test('under light load, ticks miss no work when a follower or the leader fails a
   }
   runLightLoad(sim, 3);
 });
+
+test('a connection changes only together with its control event, also on a paused node', async () => {
+  await using sim = await startCluster();
+  runLightLoad(sim, 1);
+  const { clock, endpoint } = sim.node(1);
+  clock?.pause();
+  await sim.crash(2);
+  sim.run(100);
+  // The overdue tick runs before the event, and may skip the tasks that depend on the connection.
+  assert.equal(endpoint?.connected(2), true);
+  clock?.resume();
+  assert.equal(endpoint?.connected(2), false);
+});
