@@ -122,14 +122,13 @@ impl DiskSpace {
             wal,
             subscribers,
             is_in_memory,
-            // Stores that start together under one quota falsify each other's probes.
-            should_probe_again: AtomicBool::new(quota.is_known()),
             quota,
             reserve_file_bytes: AtomicU64::new(reserve_file_bytes),
             store_bytes: AtomicU64::new(store_bytes),
             compaction_space: Default::default(),
             budget: Default::default(),
             is_allocation_failing: Default::default(),
+            should_probe_again: Default::default(),
             store_full: Default::default(),
             store_full_update: Default::default(),
         };
