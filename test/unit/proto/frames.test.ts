@@ -68,9 +68,11 @@ test('any frame header decodes to the encoded values', async () => {
   await fc.assert(
     fc.property(fc.nat(255), u32, u32, u32, bytes, (kind, group, request, deadlineMs, body) => {
       const frame = encodeFrame(kind, group, request, deadlineMs, body);
-      assert.deepEqual(readFrameHeader(frame), { kind, group, request, deadlineMs });
+      // A deadline of 0 means that there is none.
+      assert.deepEqual(readFrameHeader(frame), { kind, group, request, deadlineMs: deadlineMs || undefined });
       assert.deepEqual(frameBody(frame), body);
     }),
+    { examples: [[1, 2, 3, 0, new Uint8Array(0)]] },
   );
 });
 
