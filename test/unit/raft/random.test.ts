@@ -9,7 +9,8 @@ import { consecutiveSeeds } from '../../support/seeds.js';
 import { SafetyChecker } from './checker.js';
 import { isReadRoundMessage, TestCluster, type TestReplica, type WireMessage } from './harness.js';
 
-const SEEDS = 60;
+/** Few runs reach a joint configuration. With 60, some values of ERAFT_SEED missed the totals of the last test. */
+const SEEDS = 180;
 const STEPS = 1_500;
 const TICKS_TO_RECOVER = 200;
 /** The number of additional replicas that membership changes can add. */
@@ -143,6 +144,8 @@ class RandomRun {
     else if (roll < 14) this.#read(this.#pick(leaders));
     else if (roll < 16) this.#pick(leaders).raft.askAllVoters();
     else if (roll < 20) this.#pick(leaders).raft.announceCommit();
+    // A joint configuration is brief, so few reads would meet one at the rate above.
+    else if (roll < 45) for (const leader of leaders) if (leader.raft.conf.isJoint) this.#read(leader);
   }
 
   #read(replica: TestReplica): void {
