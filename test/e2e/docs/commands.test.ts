@@ -29,6 +29,7 @@ const FOREIGN_OPTIONS = [
   '--now',
   '--help',
   '--heap-growing-percent',
+  '--no-maglev-osr',
   '--external',
   '--cacert',
   '--import',
