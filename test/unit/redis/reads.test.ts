@@ -151,8 +151,9 @@ test('a message that arrives during a streamed reply follows it', async () => {
   assert.ok(received.join('') === `*${ELEMENT_COUNT}\r\n${bulk(ELEMENT).repeat(ELEMENT_COUNT)}`.repeat(8) + message);
 });
 
-// Only about one seed in four has a schedule in which the requests could be reordered.
-for (const seed of [3, 8, 11])
+// Only about one seed in four has a schedule in which the requests could be reordered. Any change of timing in the
+// product changes which ones do.
+for (let seed = 1; seed <= 20; seed++)
   test(`reads between pipelined writes keep their place during the store's first split, seed ${seed}`, async () => {
     await using harness = await ShardedHarness.open({ seed, nodes: 3, splits: '' });
     const { sim } = harness;
