@@ -7,17 +7,28 @@ import { join } from 'node:path';
 import { createInterface, type Interface } from 'node:readline';
 import type { Readable } from 'node:stream';
 import { fileURLToPath } from 'node:url';
+import { ServerProcess } from './server-process.js';
 
 /** The timeout of a suite, so that a suite that hangs fails instead of blocking the run. */
 export const TEST_TIMEOUT_MS = 120_000;
 
+/** Runs `body` with a new directory. Afterwards, kills each `ServerProcess` that still uses it, and removes it. */
 export async function withTempDir(body: (dir: string) => Promise<void>): Promise<void> {
   const dir = await mkdtemp(join(tmpdir(), 'eraft-embed-'));
   try {
     await body(dir);
-  } finally {
-    await rm(dir, { recursive: true, force: true });
+  } catch (error) {
+    // A store that the failed test left open can make the removal fail, which must not hide the test's error.
+    await removeTempDir(dir).catch(() => undefined);
+    throw error;
   }
+  await removeTempDir(dir);
+}
+
+async function removeTempDir(dir: string): Promise<void> {
+  // The removal fails with ENOTEMPTY if a server creates a file during it.
+  await ServerProcess.killAllIn(dir);
+  await rm(dir, { recursive: true, force: true });
 }
 
 const CHILD_SCRIPT = fileURLToPath(new URL('./store-child.js', import.meta.url));

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { EventEmitter, once } from 'node:events';
+import { join, sep } from 'node:path';
 import { createInterface } from 'node:readline';
 import { CLI_PATH, cleanEnvironment } from './cli.js';
 
@@ -18,6 +19,9 @@ const RECENT_LINES_MAX = 1_000;
 
 /** An `eraft serve` process and its captured output. */
 export class ServerProcess {
+  /** The data directory of each server that has not exited. */
+  static readonly #dataDirs = new Map<ServerProcess, string>();
+
   readonly #child: ChildProcess;
   readonly #outputLines: string[] = [];
   readonly #events = new EventEmitter();
@@ -62,8 +66,16 @@ export class ServerProcess {
       },
     );
     const server = new ServerProcess(child, options.onLine);
+    ServerProcess.#dataDirs.set(server, dir);
+    child.once('exit', () => ServerProcess.#dataDirs.delete(server));
     await server.waitForLog(/"event":"serving"/);
     return server;
+  }
+
+  /** Kills the servers whose data directory is `dir` or is below it, and waits for them to exit. */
+  static async killAllIn(dir: string): Promise<void> {
+    for (const [server, dataDir] of ServerProcess.#dataDirs)
+      if (join(dataDir, sep).startsWith(join(dir, sep))) await server.stop('SIGKILL');
   }
 
   get pid(): number {
