@@ -35,7 +35,9 @@ export function followRemoval({ sim, prng, fail, trace }: Deps, id: number, done
     });
   const poll = (): void => {
     const leader = sim.cluster.leader();
-    const membership = leader === 0 ? undefined : sim.cluster.node(leader).multiRaft?.membership;
+    const multiRaft = leader === 0 ? undefined : sim.cluster.node(leader).multiRaft;
+    // A new leader's configuration can still show an earlier removal of the node, which has been cancelled since.
+    const membership = multiRaft?.metaReplica.isEstablishedLeader ? multiRaft.membership : undefined;
     if (membership === undefined) sim.schedule(POLL_MS, poll);
     else if (!membership.conf.members.has(id)) finish('removed');
     else {
