@@ -239,7 +239,7 @@ function createAdministration(
   const loadReportIntervalMs = deps.cpu?.intervalMs ?? CPU_SAMPLE_INTERVAL_MS;
   const loadReporter = new LoadReporter({ cpu: deps.cpu, shards, send: (report) => commands.sendLoadReport(report) });
   const placement = new PlacementHandler(
-    { ...common, client, splitRule, dispatcher, loadReportIntervalMs },
+    { ...common, metaReplica, client, splitRule, dispatcher, loadReportIntervalMs },
     deps.shardMap,
     settings.storage.segmentBytes,
     (command) => commands.sendPlacementCommand(command),

@@ -122,6 +122,8 @@ export interface ReplicaHandle extends ReplicaView {
 
   /** The queue of requested membership changes. */
   readonly changes: Pick<MembershipChanges, 'request' | 'failAll' | 'isEmpty'>;
+  /** Asks a quorum whether this replica still leads. `done` may be called between two turns. */
+  confirmLeadership(done: (isConfirmed: boolean) => void): void;
   /** Starts a leadership transfer, by default to the best follower. Returns false if it cannot take over now. */
   transferLeadership(transferee?: ReplicaId): boolean;
 }

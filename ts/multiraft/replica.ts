@@ -632,7 +632,6 @@ export class Replica implements ReplicaHandle, AppendSource {
     return true;
   }
 
-  /** Asks a quorum whether this replica still leads. `done` may be called between two turns. */
   confirmLeadership(done: (isConfirmed: boolean) => void): void {
     this.#readRounds.confirmLeadership(done);
     this.scheduleData();

@@ -18,6 +18,7 @@ import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
 import { Decommissioner } from './decommissioner.js';
+import { beginLeadershipCheck } from './leadership-check.js';
 import { isReachable } from './node-eligibility.js';
 import type { PlacementHandler } from './placement-handler.js';
 
@@ -126,12 +127,13 @@ export class MembershipHandler {
   #propose(request: MembershipChange, pending: PendingRequest): void {
     const { metaReplica } = this.#deps;
     const hostsShards = (node: number): boolean => this.#placement.hostsShards(node);
+    const ifLeader = beginLeadershipCheck(metaReplica, pending);
     metaReplica.changes.request(
       // A join replaces an unreachable learner that has the same address, but only if that learner hosts no shards.
       request.type === 'join' ? { ...request, hostsShards } : request,
       // An operator's change continues without its caller. A node that has given up its join must not be added.
       /* isWanted */ () => request.type !== 'join' || !pending.releaseIfAbandoned(),
-      (outcome) => (EraftError.is(outcome) ? pending.reject(outcome) : this.#reply(pending, outcome)),
+      (outcome) => (EraftError.is(outcome) ? pending.reject(outcome) : ifLeader(() => this.#reply(pending, outcome))),
     );
     metaReplica.schedule();
   }

@@ -15,6 +15,7 @@ import type { NodeDeps } from '../node-deps.js';
 import { asEraftError, type PendingRequest } from '../pending-request.js';
 import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
 import type { SplitRule } from '../split/split-key.js';
+import { beginLeadershipCheck } from './leadership-check.js';
 import { describeNodes, ineligibilityReason, isReachable, replacementObstacle } from './node-eligibility.js';
 import { SystemKeyClient } from './system-keys.js';
 
@@ -30,7 +31,7 @@ const TIMEOUT_PREFIX = 'the placement request timed out, but may still complete'
 export type RemovalProgress = { readonly progress: string; readonly isPaused: boolean };
 
 interface PlacementHandlerDeps
-  extends NodeDeps<'cluster' | 'turns' | 'stateMachine' | 'network' | 'clock' | 'logger' | 'limits'> {
+  extends NodeDeps<'cluster' | 'metaReplica' | 'turns' | 'stateMachine' | 'network' | 'clock' | 'logger' | 'limits'> {
   readonly loadReportIntervalMs: number;
   readonly client: InternalClient;
   readonly splitRule: SplitRule;
@@ -113,10 +114,14 @@ export class PlacementHandler {
       return;
     }
     const isWanted = (): boolean => !pending.releaseIfAbandoned();
+    const ifLeader = beginLeadershipCheck(this.#deps.metaReplica, pending);
     this.#controller.submit(request, isWanted, (outcome) => {
       // The outcome is either the resulting placement of all shards, or an error.
-      if ('shards' in outcome) pending.reply(encodeShardLayout(outcome, group, requestId));
-      else if (request.type === 'autoSplit')
+      if ('shards' in outcome) {
+        const reply = (): void => pending.reply(encodeShardLayout(outcome, group, requestId));
+        if (pending.isAdminChange) ifLeader(reply);
+        else reply();
+      } else if (request.type === 'autoSplit')
         // A shard's leader sent this request, and its rejection is routine. `pending.fail` only sends the error,
         // whereas `reject` also counts it in the metrics.
         pending.fail(outcome);

@@ -136,8 +136,9 @@ export class ConfEntries {
       this.#pending.shift();
       const { membership, changes, onConfCommitted } = this.#options;
       onConfCommitted(membership.adopt(first.conf, first.index));
-      // Responds to the change requests that this configuration satisfies.
-      changes.completeCommitted(membership.conf, this.#memberView(raft));
+      // Responds to the change requests that this configuration satisfies. A new leader's log can hold a later one that
+      // undoes it.
+      if (!this.hasPending) changes.completeCommitted(membership.conf, this.#memberView(raft));
     }
   }
 
