@@ -16,6 +16,8 @@ export interface PlacementControllerDeps extends ClusterFacts {
   readonly systemKeys: SystemKeys;
   /** Returns whether this node leads the meta group and has all entries that earlier leaders committed. */
   readonly isLeader: () => boolean;
+  /** Returns this node's current term in the meta group. */
+  readonly term: () => number;
   /** Returns whether the node is a member whose removal is not in the meta group's log, committed or not. */
   readonly isStaying: (node: number) => boolean;
   /** Returns whether the node is known to have a damaged store. */
@@ -57,8 +59,8 @@ export class PlacementController {
   readonly #leaderLoad: LeaderLoadBalancer;
   readonly #view: PlacementView;
   readonly #requests: PlacementRequests;
-  /** True once this leader has read the layout history and the overrides. */
-  #isLoaded = false;
+  /** The term in which this leader has read the layout history and the overrides. */
+  #loadedTerm: number | undefined;
   #isReconciling = false;
   #lastReconcileAt = Number.NEGATIVE_INFINITY;
   /** The shard map version at the last reconciliation, or undefined if a request has arrived since. */
@@ -76,6 +78,11 @@ export class PlacementController {
     this.#leaderLoad = new LeaderLoadBalancer(overrides, deps.loadReportIntervalMs);
     this.#view = new PlacementView({ ...deps, overrides, history });
     this.#requests = new PlacementRequests({ ...deps, overrides, history, moves: this.#moves }, this.#view);
+  }
+
+  /** What was read in an earlier term does not count, because another leader may have changed it since. */
+  get #isLoaded(): boolean {
+    return this.#loadedTerm === this.#deps.term();
   }
 
   get replicationFactor(): number {
@@ -146,8 +153,9 @@ export class PlacementController {
    * or if the shard map has changed while a request is pending.
    */
   tick(now: number): void {
-    if (!this.#deps.isLeader()) {
-      this.#isLoaded = false;
+    // The leadership can leave this node and return between two ticks.
+    if (!this.#deps.isLeader() || (this.#loadedTerm !== undefined && !this.#isLoaded)) {
+      this.#loadedTerm = undefined;
       this.#moves.cancelAll();
       return;
     }
@@ -167,7 +175,7 @@ export class PlacementController {
 
   async #reconcile(now: number): Promise<void> {
     if (this.#deps.isSharded() && (!this.#isLoaded || this.#overrides.needsReload)) await this.#load();
-    if (this.#deps.isSharded() && !this.#deps.shardMap.isComplete) return;
+    if (this.#deps.isSharded() && !(this.#isLoaded && this.#deps.shardMap.isComplete)) return;
     if (this.hasPendingRequests) await this.#requests.advanceAll();
     if (!this.#deps.isSharded() || !this.#deps.shardMap.isComplete) return;
     await this.#removeObsoleteOverrides();
@@ -206,12 +214,13 @@ export class PlacementController {
   }
 
   async #load(): Promise<void> {
-    this.#isLoaded = false;
+    const term = this.#deps.term();
+    this.#loadedTerm = undefined;
     this.#leaderLoad.reset();
     await this.#history.load();
     this.#restoreDescriptors();
     await this.#overrides.load();
-    this.#isLoaded = true;
+    this.#loadedTerm = term;
   }
 
   /**

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { stampRequest } from '../../../ts/proto/command-batch.js';
 import { FRAME } from '../../../ts/proto/frame.js';
+import { KIND_OFFSET, PEER_FRAME } from '../../../ts/proto/peer-frames.js';
 import { encodePlacementRequest, type PlacementRequest } from '../../../ts/proto/placement.js';
 import { errorCodeOrKind, membersFrame, putFrame } from '../../support/simulated/frames.js';
 import { changeMembership } from '../../support/simulated/membership.js';
@@ -15,37 +16,105 @@ function placementFrame(request: PlacementRequest): Buffer {
   return frame;
 }
 
-const CHANGES: Record<string, () => Buffer> = {
+const CHANGES: Record<string, (leader: number) => Buffer> = {
   'the number of voters': () => membersFrame({ type: 'voters', count: 5 }),
   'the cancellation of a removal': () => membersFrame({ type: 'cancelRemoval', id: 2 }),
   'the duration of read leases': () => membersFrame({ type: 'readLease', ms: 0 }),
+  'the leader': (leader) => membersFrame({ type: 'lead', id: leader }),
   'the number of replicas': () => placementFrame({ type: 'replicas', count: 3 }),
   'the nodes of a shard': () => placementFrame({ type: 'move', shard: 2, nodes: [1, 2, 3] }),
   'the release of a shard': () => placementFrame({ type: 'release', shard: 2 }),
 };
 
-for (const [name, createFrame] of Object.entries(CHANGES)) {
-  test(`a leader acknowledges a repeated change only while it has a quorum: ${name}`, async () => {
-    await using harness = await ShardedHarness.open({ seed: 540, nodes: 3, splits: '5' });
-    const { sim } = harness;
-    const client = new FrameClient(sim);
-    const leader = sim.leader();
-    const send = async (): Promise<string> => {
-      const id = client.send(leader, createFrame());
-      await harness.runUntil(() => client.responses.has(id), 'the response');
-      const response = client.responses.get(id) ?? assert.fail();
-      return response.kind === 'error' ? response.error.code : 'acknowledged';
-    };
-    assert.deepEqual([await send(), await send()], ['acknowledged', 'acknowledged']);
+const INVALID_CHANGES: Record<string, () => Buffer> = {
+  'the removal of an unknown node': () => membersFrame({ type: 'remove', id: 4 }),
+  'a cancellation for an unknown node': () => membersFrame({ type: 'cancelRemoval', id: 4 }),
+  'the release of an unknown shard': () => placementFrame({ type: 'release', shard: 99 }),
+};
 
-    // For all that the leader knows, the other nodes have elected a successor, which has undone the change.
-    sim.hub.partition(
-      [leader],
-      sim.ids.filter((id) => id !== leader),
-    );
-    assert.equal(await send(), 'ERAFT_NOT_LEADER');
-  });
+/** Opens a sharded cluster. `send` returns the code of the error, or 'acknowledged'. */
+async function open() {
+  const harness = await ShardedHarness.open({ seed: 540, nodes: 3, splits: '5' });
+  const client = new FrameClient(harness.sim);
+  const send = async (node: number, frame: Buffer): Promise<string> => {
+    const id = client.send(node, frame);
+    await harness.runUntil(() => client.responses.has(id), 'the response');
+    const response = client.responses.get(id) ?? assert.fail();
+    return response.kind === 'error' ? response.error.code : 'acknowledged';
+  };
+  return { harness, sim: harness.sim, send, [Symbol.asyncDispose]: () => harness[Symbol.asyncDispose]() };
 }
+
+for (const [changes, answer] of [
+  [CHANGES, 'acknowledged'],
+  [INVALID_CHANGES, 'ERAFT_BAD_REQUEST'],
+] as const) {
+  for (const [name, createFrame] of Object.entries(changes)) {
+    test(`a leader answers a repeated change only while it has a quorum: ${name}`, async () => {
+      await using cluster = await open();
+      const { sim, send } = cluster;
+      const leader = sim.leader();
+      for (let i = 0; i < 2; i++) assert.equal(await send(leader, createFrame(leader)), answer);
+
+      // For all that the leader knows, the other nodes have elected a successor, which has made other changes.
+      const others = sim.ids.filter((id) => id !== leader);
+      sim.hub.partition([leader], others);
+      assert.equal(await send(leader, createFrame(leader)), 'ERAFT_NOT_LEADER');
+    });
+  }
+}
+
+test('a node that leads again after a few milliseconds sees the placement settings of the leader in between', async () => {
+  await using cluster = await open();
+  const { harness, sim, send } = cluster;
+  const first = sim.leader();
+  const second = sim.ids.find((id) => id !== first) ?? assert.fail();
+  // The rounds begin at different times within a tick.
+  for (let round = 0; round < 6; round++) {
+    await harness.runFor(507);
+    await send(first, membersFrame({ type: 'lead', id: second }));
+    const isPinned = round % 2 === 0;
+    const change: PlacementRequest = isPinned
+      ? { type: 'move', shard: 2, nodes: [1, 2, 3] }
+      : { type: 'release', shard: 2 };
+    assert.equal(await send(second, placementFrame(change)), 'acknowledged');
+    await send(second, membersFrame({ type: 'lead', id: first }));
+    const { shards } = await harness.fetchShards();
+    assert.equal(shards.find(({ id }) => id === 2)?.pinned, isPinned);
+  }
+});
+
+test('of two queued changes of one setting, the later one takes effect last', async () => {
+  await using sim = await Simulation.start({ seed: 542 });
+  const client = new FrameClient(sim);
+  changeMembership(sim, client, { type: 'readLease', ms: 0 });
+  const leader = sim.leader();
+  // When the first change commits, the configuration satisfies the third, but the second has yet to run.
+  client.send(leader, membersFrame({ type: 'voters', count: 5 }));
+  client.send(leader, membersFrame({ type: 'readLease', ms: 500 }));
+  assert.equal(errorCodeOrKind(client.call(leader, membersFrame({ type: 'readLease', ms: 0 }))), 'members');
+  sim.run(1_000);
+  assert.equal(sim.node(leader).multiRaft?.membership.conf.readLeaseMs, 0);
+});
+
+test('a reply that waits for the confirmation of leadership keeps the index of its configuration', async () => {
+  await using sim = await Simulation.start({ seed: 543 });
+  const client = new FrameClient(sim);
+  const { index } = changeMembership(sim, client, { type: 'voters', count: 5 });
+  const leader = sim.leader();
+  sim.hub.faultModel = (_from, _to, frame) => ({
+    delays: frame[KIND_OFFSET] === PEER_FRAME.readRounds ? [] : [1],
+    inOrder: true,
+  });
+  const id = client.send(leader, membersFrame({ type: 'voters', count: 5 }));
+  changeMembership(sim, client, { type: 'voters', count: 7 });
+  assert.ok(!client.responses.has(id));
+  sim.hub.faultModel = null;
+  sim.runUntil(() => client.responses.has(id), 'the response');
+  const response = client.responses.get(id);
+  assert.ok(response?.kind === 'members');
+  assert.deepEqual([response.members.voters, response.members.index], [5, index]);
+});
 
 test('a new leader does not answer a change from a configuration that a later one in its log replaces', async () => {
   await using sim = await Simulation.start({ seed: 541 });

@@ -44,6 +44,7 @@ function setUpController(targetNodes: Readonly<Record<number, number>>) {
     isSharded: () => true,
     firstSplitKey: () => undefined,
     isLeader: () => true,
+    term: () => 1,
     isDamaged: () => false,
     isStaying: () => true,
     nodes: () => nodes,

@@ -11,6 +11,7 @@ import { EVERY_TICK, NOT_DUE } from '../../multiraft/tick-tasks.js';
 import { confStateOf, isDecommissioning, isJoint } from '../../proto/group-conf.js';
 import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
+import { createLeaderResponder } from './leader-response.js';
 import { isReachable } from './node-eligibility.js';
 import type { PlacementHandler, RemovalProgress } from './placement-handler.js';
 
@@ -81,12 +82,13 @@ export class Decommissioner {
       checkShards,
     } as const;
     pending.timeoutReason = () => this.#timeoutReason(request);
+    const respond = createLeaderResponder(metaReplica, pending);
     this.#requests.add(request);
     metaReplica.changes.request(
       change,
       () => this.#requests.has(request),
       (outcome) => {
-        if (EraftError.is(outcome)) pending.reject(outcome);
+        if (EraftError.is(outcome)) respond(outcome);
         else request.isStored = true;
         this.#settleRequests();
       },

@@ -18,7 +18,7 @@ import type { NodeDeps } from '../node-deps.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
 import { Decommissioner } from './decommissioner.js';
-import { beginLeadershipCheck } from './leadership-check.js';
+import { createLeaderResponder } from './leader-response.js';
 import { isReachable } from './node-eligibility.js';
 import type { PlacementHandler } from './placement-handler.js';
 
@@ -45,7 +45,8 @@ export class MembershipHandler {
     this.#deps = deps;
     this.#placement = placement;
     this.#bootstrapId = bootstrapId;
-    const reply = (pending: PendingRequest): void => this.#reply(pending, deps.cluster.membership.conf);
+    const reply = (pending: PendingRequest): void =>
+      pending.reply(this.#encodeReply(pending, deps.cluster.membership.conf));
     this.decommissioner = new Decommissioner({ ...deps, placement, reply });
   }
 
@@ -63,10 +64,13 @@ export class MembershipHandler {
     if (request.type === 'lead' && request.id !== cluster.nodeId) {
       this.#transferLeadershipTo(request.id);
       dispatcher.enqueue(frame, pending, cluster.metaReplica); // The next leader responds.
-    } else if (request.type === 'list' || request.type === 'lead') {
+    } else if (request.type === 'lead') {
+      const respond = createLeaderResponder(this.#deps.metaReplica, pending);
+      respond(this.#encodeReply(pending, cluster.membership.conf));
+    } else if (request.type === 'list') {
       // Respond at the end of this event-loop turn, so that an in-process client that polls in a loop cannot starve the
       // event loop.
-      clock.endOfTurn(() => this.#reply(pending, cluster.membership.conf));
+      clock.endOfTurn(() => pending.reply(this.#encodeReply(pending, cluster.membership.conf)));
     } else if (request.type === 'backup' && request.setting !== undefined)
       this.#enableBackup(request, request.setting, pending);
     else this.#change(request, pending);
@@ -127,13 +131,13 @@ export class MembershipHandler {
   #propose(request: MembershipChange, pending: PendingRequest): void {
     const { metaReplica } = this.#deps;
     const hostsShards = (node: number): boolean => this.#placement.hostsShards(node);
-    const ifLeader = beginLeadershipCheck(metaReplica, pending);
+    const respond = createLeaderResponder(metaReplica, pending);
     metaReplica.changes.request(
       // A join replaces an unreachable learner that has the same address, but only if that learner hosts no shards.
       request.type === 'join' ? { ...request, hostsShards } : request,
       // An operator's change continues without its caller. A node that has given up its join must not be added.
       /* isWanted */ () => request.type !== 'join' || !pending.releaseIfAbandoned(),
-      (outcome) => (EraftError.is(outcome) ? pending.reject(outcome) : ifLeader(() => this.#reply(pending, outcome))),
+      (outcome) => respond(EraftError.is(outcome) ? outcome : this.#encodeReply(pending, outcome)),
     );
     metaReplica.schedule();
   }
@@ -166,7 +170,8 @@ export class MembershipHandler {
     metaReplica.schedule();
   }
 
-  #reply(pending: PendingRequest, conf: GroupConf): void {
+  /** `conf` must be the current configuration, because the reply gives its index to a joining node. */
+  #encodeReply(pending: PendingRequest, conf: GroupConf): Uint8Array {
     const { clusterId = '', confIndex: index } = this.#deps.cluster.membership;
     const nodes = [...conf.members.keys()].sort((a, b) => a - b).map((id) => this.#nodeInfo(conf, id));
     const reply: MembersReply = {
@@ -178,7 +183,7 @@ export class MembershipHandler {
       backupStatus: this.#deps.backups.status,
       nodes,
     };
-    pending.reply(encodeMembersReply(reply, pending.group, pending.requestId));
+    return encodeMembersReply(reply, pending.group, pending.requestId);
   }
 
   #nodeInfo({ members }: GroupConf, id: NodeId): NodeInfo {

@@ -15,7 +15,7 @@ import type { NodeDeps } from '../node-deps.js';
 import { asEraftError, type PendingRequest } from '../pending-request.js';
 import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
 import type { SplitRule } from '../split/split-key.js';
-import { beginLeadershipCheck } from './leadership-check.js';
+import { createLeaderResponder } from './leader-response.js';
 import { describeNodes, ineligibilityReason, isReachable, replacementObstacle } from './node-eligibility.js';
 import { SystemKeyClient } from './system-keys.js';
 
@@ -62,6 +62,7 @@ export class PlacementHandler {
       isSharded: () => stateMachine.keyRange(META_GROUP)?.system === true,
       firstSplitKey: () => cluster.find(FIRST_SHARD)?.conf.firstSplitKey,
       isLeader: () => cluster.metaReplica.isEstablishedLeader,
+      term: () => cluster.metaReplica.term,
       isStaying: (node) => {
         const { voters, learners } = cluster.metaReplica.latestConf;
         return voters.includes(node) || learners.includes(node);
@@ -114,18 +115,17 @@ export class PlacementHandler {
       return;
     }
     const isWanted = (): boolean => !pending.releaseIfAbandoned();
-    const ifLeader = beginLeadershipCheck(this.#deps.metaReplica, pending);
+    const respond = createLeaderResponder(this.#deps.metaReplica, pending);
     this.#controller.submit(request, isWanted, (outcome) => {
       // The outcome is either the resulting placement of all shards, or an error.
-      if ('shards' in outcome) {
-        const reply = (): void => pending.reply(encodeShardLayout(outcome, group, requestId));
-        if (pending.isAdminChange) ifLeader(reply);
-        else reply();
-      } else if (request.type === 'autoSplit')
+      const response = 'shards' in outcome ? encodeShardLayout(outcome, group, requestId) : outcome;
+      if (request.type !== 'shards' && request.type !== 'autoSplit') respond(response);
+      else if (!EraftError.is(response)) pending.reply(response);
+      else if (request.type === 'autoSplit')
         // A shard's leader sent this request, and its rejection is routine. `pending.fail` only sends the error,
         // whereas `reject` also counts it in the metrics.
-        pending.fail(outcome);
-      else pending.reject(outcome);
+        pending.fail(response);
+      else pending.reject(response);
     });
   }
 

@@ -15,6 +15,8 @@ import {
 type ChangeCallback = (outcome: EraftError | GroupConf) => void;
 
 const PENDING_CHANGES_MAX = 64;
+/** The changes that set a value, so that of two with the same type the later one must take effect last. */
+const SETTINGS = new Set<RequestedChange['type']>(['voters', 'readLease', 'backup', 'costBudgets', 'limits']);
 
 interface PendingChange {
   readonly change: RequestedChange;
@@ -95,10 +97,12 @@ export class MembershipChanges {
   /** Completes the requests that the committed `conf` satisfies, so that a removed leader responds before it stops. */
   completeCommitted(conf: GroupConf, view: MemberView): void {
     if (isJoint(conf)) return;
+    const queuedSettings = new Set<RequestedChange['type']>();
     this.#queue = this.#queue.filter(({ change, done }) => {
-      if (!isSatisfied(conf, change, view)) return true;
-      done(conf);
-      return false;
+      const isComplete = !queuedSettings.has(change.type) && isSatisfied(conf, change, view);
+      if (isComplete) done(conf);
+      else if (SETTINGS.has(change.type)) queuedSettings.add(change.type);
+      return !isComplete;
     });
   }
 
