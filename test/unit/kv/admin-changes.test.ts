@@ -16,11 +16,10 @@ function placementFrame(request: PlacementRequest): Buffer {
   return frame;
 }
 
-const CHANGES: Record<string, (leader: number) => Buffer> = {
+const CHANGES: Record<string, () => Buffer> = {
   'the number of voters': () => membersFrame({ type: 'voters', count: 5 }),
   'the cancellation of a removal': () => membersFrame({ type: 'cancelRemoval', id: 2 }),
   'the duration of read leases': () => membersFrame({ type: 'readLease', ms: 0 }),
-  'the leader': (leader) => membersFrame({ type: 'lead', id: leader }),
   'the number of replicas': () => placementFrame({ type: 'replicas', count: 3 }),
   'the nodes of a shard': () => placementFrame({ type: 'move', shard: 2, nodes: [1, 2, 3] }),
   'the release of a shard': () => placementFrame({ type: 'release', shard: 2 }),
@@ -54,12 +53,12 @@ for (const [changes, answer] of [
       await using cluster = await open();
       const { sim, send } = cluster;
       const leader = sim.leader();
-      for (let i = 0; i < 2; i++) assert.equal(await send(leader, createFrame(leader)), answer);
+      for (let i = 0; i < 2; i++) assert.equal(await send(leader, createFrame()), answer);
 
       // For all that the leader knows, the other nodes have elected a successor, which has made other changes.
       const others = sim.ids.filter((id) => id !== leader);
       sim.hub.partition([leader], others);
-      assert.equal(await send(leader, createFrame(leader)), 'ERAFT_NOT_LEADER');
+      assert.equal(await send(leader, createFrame()), 'ERAFT_NOT_LEADER');
     });
   }
 }

@@ -64,10 +64,9 @@ export class MembershipHandler {
     if (request.type === 'lead' && request.id !== cluster.nodeId) {
       this.#transferLeadershipTo(request.id);
       dispatcher.enqueue(frame, pending, cluster.metaReplica); // The next leader responds.
-    } else if (request.type === 'lead') {
-      const respond = createLeaderResponder(this.#deps.metaReplica, pending);
-      respond(this.#encodeReply(pending, cluster.membership.conf));
-    } else if (request.type === 'list') {
+    } else if (request.type === 'list' || request.type === 'lead') {
+      // `lead` does not confirm the leadership: two requests for different nodes would abort each other's confirmation,
+      // and each retry would cause another election.
       // Respond at the end of this event-loop turn, so that an in-process client that polls in a loop cannot starve the
       // event loop.
       clock.endOfTurn(() => pending.reply(this.#encodeReply(pending, cluster.membership.conf)));
