@@ -11,6 +11,7 @@ type Cause = ReplicaFault['cause'];
 const NEEDS_QUORUM: readonly Cause[] = ['refused'];
 /** A node creates its replica once these causes have ended, which needs no quorum of the group. */
 const TEMPORARY: readonly Cause[] = ['notCreated', 'retained'];
+const WITHOUT_DATA: readonly Cause[] = ['noData', ...NEEDS_QUORUM, ...TEMPORARY];
 
 const RECOVERY_ADVICE =
   'restore a backup, or stop the nodes and run `eraft recover --dry-run` on their data directories.';
@@ -70,7 +71,10 @@ function lostDuringMoveFinding({ id, nodes: voters, learners }: GroupHealth, nod
  * running replica to confirm a copy, and the node creates no replica for keys that it still has.
  */
 export function blockedMoveFinding(shards: readonly GroupHealth[], nodes: readonly NodeStatus[]): Finding | undefined {
-  const stopped = shards.filter(({ nodes: voters, missing }) => missing.length === voters.length);
+  const stopped = shards.filter(({ id, nodes: voters, missing }) => {
+    const withoutData = nodesWith(WITHOUT_DATA, id, nodes);
+    return voters.every((voter) => missing.includes(voter) || withoutData.includes(voter));
+  });
   const isTarget = (id: number) => shards.some(({ learners }) => learners.includes(id));
   const blocked = nodes.filter(
     ({ id, replicaFaults = [] }) => isTarget(id) && replicaFaults.some(({ cause }) => cause === 'retained'),
@@ -90,7 +94,7 @@ export function blockedMoveFinding(shards: readonly GroupHealth[], nodes: readon
 export function noIntactReplicaFinding(group: GroupHealth, nodes: readonly NodeStatus[]): Finding | undefined {
   const members = [...group.nodes, ...group.learners];
   const running = idsOf(nodes.filter((node) => members.includes(node.id) && isParticipating(node)));
-  const withoutData = nodesWith(['noData', 'refused', 'notCreated', 'retained'], group.id, nodes);
+  const withoutData = nodesWith(WITHOUT_DATA, group.id, nodes);
   if (running.length === 0 || !running.every((id) => withoutData.includes(id))) return undefined;
   const stopped = nodesWith(['retained'], group.id, nodes);
   const down = members.filter((id) => !running.includes(id));

@@ -176,9 +176,14 @@ test('the doctor explains why a successor receives no shard while another shard 
   await harness.runFor(1_000);
   cluster.move(SHARD, [1, 2, successor], { ...FORCE, timeoutMs: 1_000 }).catch(() => undefined);
   await harness.runFor(LONG_WAIT_MS);
-  const { findings } = diagnose(await harness.runUntilDone(harness.client.status()));
-  const finding = findings.find(({ code }) => code === 'shards-moving');
-  assert.equal(finding?.severity, 'warning');
-  assertMentions(finding.summary, `node ${successor}`, `shard ${SHARD + 1}`);
+  const status = await harness.runUntilDone(harness.client.status());
+  // The move also waits if node 3 runs, but without its replica.
+  const replicaFaults = [{ shard: SHARD + 1, cause: 'notCreated' }] as const;
+  const withoutReplica = { ...(status.nodes[0] ?? assert.fail()), id: 3, replicaFaults };
+  for (const nodes of [status.nodes, status.nodes.map((node) => (node.id === 3 ? withoutReplica : node))]) {
+    const finding = diagnose({ ...status, nodes }).findings.find(({ code }) => code === 'shards-moving');
+    assert.equal(finding?.severity, 'warning');
+    assertMentions(finding.summary, `node ${successor}`, `shard ${SHARD + 1}`);
+  }
   await harness.runUntilDone(cluster.move(SHARD, [1, 2, 4], FORCE));
 });
