@@ -1,4 +1,5 @@
 // The liveness condition for the automatic replacement of a dead node's shards (docs/how-to/operate/add-remove-nodes.md).
+import { FIRST_SHARD } from '../../../ts/placement/shard-map-cache.js';
 import { META_GROUP } from '../../../ts/proto/frame.js';
 import { isDecommissioning } from '../../../ts/proto/group-conf.js';
 import { Availability, type AvailabilityDeps } from '../availability.js';
@@ -29,7 +30,12 @@ export function groupsAwaitingReplacement(
   const shards = groups.filter((shard) => shard.group !== META_GROUP && !unavailable.includes(shard));
   const waitsFor = (shard: GroupChecker, other: GroupChecker): boolean =>
     isPendingChild(other, shard) || copies.membersOf(shard).some((node) => lacksStateUntil(node, shard, other));
-  const waiting = shards.filter((shard) => unavailable.some((other) => waitsFor(shard, other)));
+  const hasStoppedShard = unavailable.some(({ group }) => deps.nodes.every((node) => !hasState(node, group)));
+  const waiting = shards.filter(
+    (shard) =>
+      unavailable.some((other) => waitsFor(shard, other)) ||
+      (hasStoppedShard && copies.membersOf(shard).some(retainsAllKeys)),
+  );
   // The controller takes a shard with a leader for one that can move.
   const stalled = unavailable.filter((shard) => shard.leader !== undefined);
   if (waiting.length + stalled.length >= CONCURRENT_MOVES_MAX) return [];
@@ -52,6 +58,20 @@ function lacksStateUntil(node: SimulatedNode, shard: GroupChecker, unavailable: 
   const applied = appliedIndexOf(unavailable);
   if (applied === undefined || (appliedIndexOf(shard) ?? 0) > 0) return false;
   return node.storeCondition.isDamageKnown || applied < (shard.origin?.index ?? 0);
+}
+
+function hasState({ multiRaft }: SimulatedNode, group: number): boolean {
+  return (multiRaft?.find(group)?.appliedIndex ?? 0) > 0;
+}
+
+/**
+ * Returns whether the node has replayed the first split after its join, and so has an outdated copy of all keys. It
+ * keeps that copy, and creates no replica, while a shard has no running replica (docs/explanation/limitations.md).
+ */
+function retainsAllKeys({ multiRaft, storage }: SimulatedNode): boolean {
+  if (multiRaft == null || multiRaft.find(FIRST_SHARD) !== undefined) return false;
+  const range = storage?.stateMachine.keyRange(FIRST_SHARD);
+  return range?.start.length === 0 && range.end.length === 0;
 }
 
 function mayReceiveReplicas(node: SimulatedNode, leader: SimulatedNode): boolean {
