@@ -71,15 +71,16 @@ function lostDuringMoveFinding({ id, nodes: voters, learners }: GroupHealth, nod
  * running replica to confirm a copy, and the node creates no replica for keys that it still has.
  */
 export function blockedMoveFinding(shards: readonly GroupHealth[], nodes: readonly NodeStatus[]): Finding | undefined {
-  const stopped = shards.filter(({ id, nodes: voters, missing }) => {
-    const withoutData = nodesWith(WITHOUT_DATA, id, nodes);
-    return voters.every((voter) => missing.includes(voter) || withoutData.includes(voter));
-  });
   const isTarget = (id: number) => shards.some(({ learners }) => learners.includes(id));
   const blocked = nodes.filter(
     ({ id, replicaFaults = [] }) => isTarget(id) && replicaFaults.some(({ cause }) => cause === 'retained'),
   );
-  if (stopped.length === 0 || blocked.length === 0) return undefined;
+  if (blocked.length === 0) return undefined;
+  const stopped = shards.filter(({ id, nodes: voters, missing }) => {
+    const withoutData = nodesWith(WITHOUT_DATA, id, nodes);
+    return voters.every((voter) => missing.includes(voter) || withoutData.includes(voter));
+  });
+  if (stopped.length === 0) return undefined;
   const stoppedShards = formatIdList('shard', idsOf(stopped));
   return {
     code: 'shards-moving',
