@@ -71,13 +71,13 @@ test('a node that leads again after a few milliseconds sees the placement settin
   // The rounds begin at different times within a tick.
   for (let round = 0; round < 6; round++) {
     await harness.runFor(507);
-    await send(first, membersFrame({ type: 'lead', id: second }));
+    assert.equal(await send(first, membersFrame({ type: 'lead', id: second })), 'acknowledged');
     const isPinned = round % 2 === 0;
     const change: PlacementRequest = isPinned
       ? { type: 'move', shard: 2, nodes: [1, 2, 3] }
       : { type: 'release', shard: 2 };
     assert.equal(await send(second, placementFrame(change)), 'acknowledged');
-    await send(second, membersFrame({ type: 'lead', id: first }));
+    assert.equal(await send(second, membersFrame({ type: 'lead', id: first })), 'acknowledged');
     const { shards } = await harness.fetchShards();
     assert.equal(shards.find(({ id }) => id === 2)?.pinned, isPinned);
   }

@@ -3,14 +3,14 @@ import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import type { PendingRequest } from '../pending-request.js';
 
 // SAFETY: a deposed leader finds that a change is already in effect, or invalid, but its successor has altered that.
-// Claim:   a change gets a final answer only from a leader that had no successor when the request arrived.
+// Claim:   the responder sends a final answer only if its leader had no successor when the request arrived.
 // Why:     after the arrival, a quorum has either accepted an entry of this leader or confirmed its leadership. That
 //          quorum overlaps with the one that elects a successor.
 // Tested:  test/unit/kv/admin-changes.test.ts
 /**
  * Call this when an administrator's change arrives at the leader of the meta group. The returned function sends a reply
  * frame or an error once that leadership is confirmed, or else sends the caller to the next leader. A retryable error
- * is not final, and is sent at once.
+ * is not final, and is sent at once. A completed removal needs no responder, because no successor can undo it.
  */
 export function createLeaderResponder(
   metaReplica: Pick<ReplicaHandle, 'term' | 'lastIndex' | 'commitIndex' | 'confirmLeadership'>,
