@@ -96,6 +96,59 @@ test('of two queued changes of one setting, the later one takes effect last', as
   assert.equal(sim.node(leader).multiRaft?.membership.conf.readLeaseMs, 0);
 });
 
+/** Requests the removal of a follower, and its cancellation once the removal is in the leader's log. */
+function cancelProposedRemoval(sim: Simulation, client: FrameClient) {
+  const leader = sim.leader();
+  const id = sim.ids.find((each) => each !== leader) ?? assert.fail();
+  const removal = membersFrame({ type: 'remove', id, force: true }, /* deadlineMs */ 10_000);
+  const requests = [client.send(leader, removal)];
+  while (!sim.node(leader).multiRaft?.metaReplica.latestConf.isJoint) sim.run(0.02);
+  requests.push(client.send(leader, membersFrame({ type: 'cancelRemoval', id }, /* deadlineMs */ 10_000)));
+  return { id, answers: () => answersTo(sim, client, requests) };
+}
+
+function answersTo(sim: Simulation, client: FrameClient, requests: readonly number[]): string[] {
+  sim.runUntil(() => requests.every((request) => client.responses.has(request)), 'the responses');
+  return requests.map((request) => errorCodeOrKind(client.responses.get(request) ?? assert.fail()));
+}
+
+test('a removal is not reported as cancelled if the cancellation comes too late', async () => {
+  await using sim = await Simulation.start({ seed: 544 });
+  const client = new FrameClient(sim);
+  changeMembership(sim, client, { type: 'voters', count: 3 });
+  const { id, answers } = cancelProposedRemoval(sim, client);
+  assert.deepEqual(answers(), ['ERAFT_NOT_LEADER', 'ERAFT_BAD_REQUEST']);
+  const { nodes } = changeMembership(sim, client, { type: 'remove', id, force: true });
+  assert.ok(nodes.every((node) => node.id !== id));
+});
+
+test('a removal is not reported as cancelled if the leader loses its quorum before the cancellation', async () => {
+  await using sim = await Simulation.start({ seed: 545 });
+  const client = new FrameClient(sim);
+  changeMembership(sim, client, { type: 'voters', count: 3 });
+  const leader = sim.leader();
+  const { answers } = cancelProposedRemoval(sim, client);
+  const others = sim.ids.filter((id) => id !== leader);
+  sim.hub.partition([leader], others);
+  assert.deepEqual(answers(), ['ERAFT_NOT_LEADER', 'ERAFT_NOT_LEADER']);
+});
+
+test('a removal that is still queued fails when it is cancelled, and the node stays', async () => {
+  await using sim = await Simulation.start({ seed: 546 });
+  const client = new FrameClient(sim);
+  changeMembership(sim, client, { type: 'voters', count: 3 });
+  const leader = sim.leader();
+  const id = sim.ids.find((each) => each !== leader) ?? assert.fail();
+  const requests = [
+    client.send(leader, membersFrame({ type: 'voters', count: 5 })),
+    client.send(leader, membersFrame({ type: 'remove', id, force: true })),
+    client.send(leader, membersFrame({ type: 'cancelRemoval', id })),
+  ];
+  assert.deepEqual(answersTo(sim, client, requests), ['members', 'ERAFT_BAD_REQUEST', 'members']);
+  sim.run(1_000);
+  assert.ok(sim.node(leader).multiRaft?.membership.conf.members.has(id));
+});
+
 test('a reply that waits for the confirmation of leadership keeps the index of its configuration', async () => {
   await using sim = await Simulation.start({ seed: 543 });
   const client = new FrameClient(sim);

@@ -21,6 +21,7 @@ const STORE_GRACE_MS = 1_000;
 interface RemovalRequest {
   readonly node: number;
   readonly pending: PendingRequest;
+  readonly respond: (error: EraftError) => void;
   readonly graceEndsAt: number;
   /** True once the meta group's configuration marks the node as decommissioning. */
   isStored: boolean;
@@ -68,7 +69,8 @@ export class Decommissioner {
   request(removal: Removal, pending: PendingRequest): void {
     const { metaReplica, placement, clock } = this.#deps;
     const node = removal.id;
-    const request = { node, pending, graceEndsAt: clock.now() + STORE_GRACE_MS, isStored: false };
+    const respond = createLeaderResponder(metaReplica, pending);
+    const request = { node, pending, respond, graceEndsAt: clock.now() + STORE_GRACE_MS, isStored: false };
     // The queue may repeat the check. One success suffices, because the drain pauses if it becomes unsafe later.
     let isChecked = false;
     const checkShards = (): boolean => {
@@ -82,7 +84,6 @@ export class Decommissioner {
       checkShards,
     } as const;
     pending.timeoutReason = () => this.#timeoutReason(request);
-    const respond = createLeaderResponder(metaReplica, pending);
     this.#requests.add(request);
     metaReplica.changes.request(
       change,
@@ -96,13 +97,21 @@ export class Decommissioner {
     metaReplica.schedule();
   }
 
-  /** Fails the requests for `node` that are not stored yet, so that none of them undoes a cancellation. */
-  dropUnstored(node: number): void {
-    for (const request of this.#requests) {
-      if (request.node !== node || request.isStored) continue;
-      this.#requests.delete(request);
-      request.pending.reject(cancelledError(node));
-    }
+  /**
+   * Drops the requests for `node` that are not stored yet, so that none of them undoes a cancellation. Their entry may
+   * already be in the log, and may remove the node, so only the outcome of the cancellation decides their response.
+   *
+   * @returns A function to call with that outcome. If the cancellation has failed, the callers repeat their requests.
+   */
+  dropUnstored(node: number): (isCancelled: boolean) => void {
+    const dropped = [...this.#requests].filter((request) => request.node === node && !request.isStored);
+    for (const request of dropped) this.#requests.delete(request);
+    return (isCancelled) => {
+      for (const { pending, respond } of dropped) {
+        if (isCancelled) respond(cancelledError(node));
+        else pending.rejectNotLeader();
+      }
+    };
   }
 
   get dueAt(): number {

@@ -100,8 +100,9 @@ export class MembershipHandler {
     pending.timeoutReason = this.#changeTimeoutReason();
     // From here on, a timeout must report that the change may have been applied.
     pending.markDispatched();
-    if (request.type === 'cancelRemoval') this.decommissioner.dropUnstored(request.id);
     if (request.type === 'remove' || request.type === 'replace') this.decommissioner.request(request, pending);
+    else if (request.type === 'cancelRemoval')
+      this.#propose(request, pending, this.decommissioner.dropUnstored(request.id));
     else this.#propose(request, pending);
   }
 
@@ -127,7 +128,7 @@ export class MembershipHandler {
       throw new EraftError('ERAFT_UNAVAILABLE', 'the new leader has not committed an entry yet. Retry');
   }
 
-  #propose(request: MembershipChange, pending: PendingRequest): void {
+  #propose(request: MembershipChange, pending: PendingRequest, onOutcome?: (isInEffect: boolean) => void): void {
     const { metaReplica } = this.#deps;
     const hostsShards = (node: number): boolean => this.#placement.hostsShards(node);
     const respond = createLeaderResponder(metaReplica, pending);
@@ -136,7 +137,10 @@ export class MembershipHandler {
       request.type === 'join' ? { ...request, hostsShards } : request,
       // An operator's change continues without its caller. A node that has given up its join must not be added.
       /* isWanted */ () => request.type !== 'join' || !pending.releaseIfAbandoned(),
-      (outcome) => respond(EraftError.is(outcome) ? outcome : this.#encodeReply(pending, outcome)),
+      (outcome) => {
+        respond(EraftError.is(outcome) ? outcome : this.#encodeReply(pending, outcome));
+        onOutcome?.(!EraftError.is(outcome));
+      },
     );
     metaReplica.schedule();
   }
