@@ -16,6 +16,8 @@ const WITHOUT_DATA: readonly Cause[] = ['noData', ...NEEDS_QUORUM, ...TEMPORARY]
 const RECOVERY_ADVICE =
   'restore a backup, or stop the nodes and run `eraft recover --dry-run` on their data directories.';
 
+const membersOf = ({ nodes, learners }: GroupHealth): number[] => [...nodes, ...learners];
+
 function nodesWith(causes: readonly Cause[], shard: number, nodes: readonly NodeStatus[]): number[] {
   const isAffected = ({ replicaFaults = [] }: NodeStatus) =>
     replicaFaults.some((fault) => fault.shard === shard && causes.includes(fault.cause));
@@ -68,7 +70,7 @@ function lostDuringMoveFinding({ id, nodes: voters, learners }: GroupHealth, nod
 
 /**
  * Returns the finding for moves to a node that keeps a retained replica. Its keys may belong to a shard that has no
- * running replica to confirm a copy, and the node creates no replica for keys that it still has.
+ * intact, running replica to confirm a copy, and the node creates no replica for keys that it still has.
  */
 export function blockedMoveFinding(shards: readonly GroupHealth[], nodes: readonly NodeStatus[]): Finding | undefined {
   const isTarget = (id: number) => shards.some(({ learners }) => learners.includes(id));
@@ -76,24 +78,26 @@ export function blockedMoveFinding(shards: readonly GroupHealth[], nodes: readon
     ({ id, replicaFaults = [] }) => isTarget(id) && replicaFaults.some(({ cause }) => cause === 'retained'),
   );
   if (blocked.length === 0) return undefined;
-  const stopped = shards.filter(({ id, nodes: voters, missing }) => {
-    const withoutData = nodesWith(WITHOUT_DATA, id, nodes);
-    return voters.every((voter) => missing.includes(voter) || withoutData.includes(voter));
+  const running = idsOf(nodes.filter(isParticipating));
+  const stopped = shards.filter((shard) => {
+    const withoutData = nodesWith(WITHOUT_DATA, shard.id, nodes);
+    return membersOf(shard).every((member) => !running.includes(member) || withoutData.includes(member));
   });
   if (stopped.length === 0) return undefined;
+  const down = [...new Set(stopped.flatMap(membersOf))].filter((member) => !running.includes(member));
   const stoppedShards = formatIdList('shard', idsOf(stopped));
   return {
     code: 'shards-moving',
     severity: 'warning',
     summary: `moves to ${formatIdList('node', idsOf(blocked))} may be waiting for ${stoppedShards}`,
     explanation: `an older copy of the keys must be deleted first, but it may be the last copy of ${stoppedShards}.`,
-    remedy: `Start a node of ${stoppedShards}, or choose other nodes with \`eraft shard move\`. If neither is possible, ${RECOVERY_ADVICE}`,
+    remedy: `${startAdvice(down)}Resolve the other findings for ${stoppedShards}, or choose other nodes with \`eraft shard move\`. If neither is possible, ${RECOVERY_ADVICE}`,
   };
 }
 
 /** Returns the finding for a group of which no running member has intact data. */
 export function noIntactReplicaFinding(group: GroupHealth, nodes: readonly NodeStatus[]): Finding | undefined {
-  const members = [...group.nodes, ...group.learners];
+  const members = membersOf(group);
   const running = idsOf(nodes.filter((node) => members.includes(node.id) && isParticipating(node)));
   const withoutData = nodesWith(WITHOUT_DATA, group.id, nodes);
   if (running.length === 0 || !running.every((id) => withoutData.includes(id))) return undefined;

@@ -180,10 +180,16 @@ test('the doctor explains why a successor receives no shard while another shard 
   // The move also waits if node 3 runs, but without its replica.
   const replicaFaults = [{ shard: SHARD + 1, cause: 'notCreated' }] as const;
   const withoutReplica = { ...(status.nodes[0] ?? assert.fail()), id: 3, replicaFaults };
+  const findingFor = (changes: Partial<typeof status>) =>
+    diagnose({ ...status, ...changes }).findings.find(({ code }) => code === 'shards-moving');
   for (const nodes of [status.nodes, status.nodes.map((node) => (node.id === 3 ? withoutReplica : node))]) {
-    const finding = diagnose({ ...status, nodes }).findings.find(({ code }) => code === 'shards-moving');
+    const finding = findingFor({ nodes });
     assert.equal(finding?.severity, 'warning');
     assertMentions(finding.summary, `node ${successor}`, `shard ${SHARD + 1}`);
+    assert.equal(finding.remedy.includes('node 3'), nodes === status.nodes, 'only a node that is down can be started');
   }
+  // A learner with data can confirm a copy.
+  const shards = status.shards?.map((shard) => (shard.id === SHARD + 1 ? { ...shard, learners: [4] } : shard)) ?? [];
+  assert.equal(findingFor({ shards })?.severity, 'note');
   await harness.runUntilDone(cluster.move(SHARD, [1, 2, 4], FORCE));
 });
