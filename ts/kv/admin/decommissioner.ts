@@ -21,7 +21,6 @@ const STORE_GRACE_MS = 1_000;
 interface RemovalRequest {
   readonly node: number;
   readonly pending: PendingRequest;
-  readonly respond: (error: EraftError) => void;
   readonly graceEndsAt: number;
   /** True once the meta group's configuration marks the node as decommissioning. */
   isStored: boolean;
@@ -69,8 +68,7 @@ export class Decommissioner {
   request(removal: Removal, pending: PendingRequest): void {
     const { metaReplica, placement, clock } = this.#deps;
     const node = removal.id;
-    const respond = createLeaderResponder(metaReplica, pending);
-    const request = { node, pending, respond, graceEndsAt: clock.now() + STORE_GRACE_MS, isStored: false };
+    const request = { node, pending, graceEndsAt: clock.now() + STORE_GRACE_MS, isStored: false };
     // The queue may repeat the check. One success suffices, because the drain pauses if it becomes unsafe later.
     let isChecked = false;
     const checkShards = (): boolean => {
@@ -84,6 +82,7 @@ export class Decommissioner {
       checkShards,
     } as const;
     pending.timeoutReason = () => this.#timeoutReason(request);
+    const respond = createLeaderResponder(metaReplica, pending);
     this.#requests.add(request);
     metaReplica.changes.request(
       change,
@@ -106,11 +105,11 @@ export class Decommissioner {
   dropUnstored(node: number): (isCancelled: boolean) => void {
     const dropped = [...this.#requests].filter((request) => request.node === node && !request.isStored);
     for (const request of dropped) this.#requests.delete(request);
+    // The leadership must be confirmed after the arrival of the cancellation, and not only after that of the removal.
+    const responders = dropped.map(({ pending }) => createLeaderResponder(this.#deps.metaReplica, pending));
     return (isCancelled) => {
-      for (const { pending, respond } of dropped) {
-        if (isCancelled) respond(cancelledError(node));
-        else pending.rejectNotLeader();
-      }
+      if (isCancelled) for (const respond of responders) respond(cancelledError(node));
+      else for (const { pending } of dropped) pending.rejectNotLeader();
     };
   }
 
