@@ -22,6 +22,8 @@ export type RequestCallback = (outcome: EraftError | WireShardLayout) => void;
 
 const PENDING_REQUESTS_MAX = 256;
 
+type OverrideRequest = Extract<PlacementRequest, { type: 'move' | 'lead' | 'release' }>;
+
 interface PendingRequest {
   readonly request: PlacementRequest;
   readonly isCallerWaiting: () => boolean;
@@ -199,13 +201,19 @@ export class PlacementRequests {
       if (request.type === 'move') assertMoveKeepsTolerance(this.#view.planInput([shard]), request.nodes);
       if (request.type === 'release') assertUnpinningKeepsTolerance(this.#view.planInput([shard]));
     });
-    this.#cancelSuperseded(pending, request.shard);
+    const isComplete = await this.#storeOverride(request, shard);
+    // If the write fails, the override of an earlier request stays in effect, so that request must keep waiting.
+    if (this.#queue.has(pending)) this.#cancelSuperseded(pending, request.shard);
+    return isComplete;
+  }
+
+  /** Returns true once the shard is placed as the request asks. */
+  async #storeOverride(request: OverrideRequest, shard: ShardDescriptor): Promise<boolean> {
     if (request.type === 'move') return await this.#pinShard(shard, request.nodes);
     if (request.type === 'lead') return await this.#setPreferredLeader(shard, request.node);
-    // Only `release` gets here.
-    await this.#deps.overrides.clearShard(request.shard);
+    await this.#deps.overrides.clearShard(shard.group);
     // Learners show that a move is in progress. Abort it, because its target node may be dead.
-    if (shard.learners.length > 0) this.#deps.moves.cancel(request.shard);
+    if (shard.learners.length > 0) this.#deps.moves.cancel(shard.group);
     return true;
   }
 

@@ -149,6 +149,56 @@ test('a removal that is still queued fails when it is cancelled, and the node st
   assert.ok(sim.node(leader).multiRaft?.membership.conf.members.has(id));
 });
 
+/** Opens a cluster in which shard 2 is on nodes 1 to 3, node 1 leads the meta group, and node 4 is down. */
+async function openWithStoppedNode() {
+  const harness = await ShardedHarness.open({ seed: 547, nodes: 5, splits: '5' });
+  await harness.runUntilDone(harness.cluster.move(2, [1, 2, 3], { force: true }));
+  await harness.runUntilDone(harness.cluster.move(3, [4], { force: true }));
+  await harness.runUntilDone(harness.cluster.lead(1));
+  await harness.crash(4);
+  await harness.runFor(1_000);
+  return harness;
+}
+
+const WAITING_CHANGES: Record<string, readonly [earlier: () => Buffer, later: () => Buffer]> = {
+  'a move, by another move': [
+    () => placementFrame({ type: 'move', shard: 2, nodes: [1, 2, 4], force: true }),
+    () => placementFrame({ type: 'move', shard: 2, nodes: [1, 2, 3], force: true }),
+  ],
+  'a move, by a release': [
+    () => placementFrame({ type: 'move', shard: 2, nodes: [1, 2, 4], force: true }),
+    () => placementFrame({ type: 'release', shard: 2, force: true }),
+  ],
+  'a removal, by a cancellation': [
+    () => membersFrame({ type: 'remove', id: 5 }, /* deadlineMs */ 10_000),
+    () => membersFrame({ type: 'cancelRemoval', id: 5 }, /* deadlineMs */ 10_000),
+  ],
+};
+
+for (const [name, [earlier, later]] of Object.entries(WAITING_CHANGES)) {
+  for (const [hasQuorum, answers] of [
+    [true, ['ERAFT_BAD_REQUEST', 'acknowledged']],
+    [false, ['ERAFT_NOT_LEADER', 'ERAFT_NOT_LEADER']],
+  ] as const) {
+    test(`a waiting change is superseded only by one that takes effect: ${name}, quorum ${hasQuorum}`, async () => {
+      await using harness = await openWithStoppedNode();
+      const client = new FrameClient(harness.sim);
+      const requests = [client.send(1, earlier())];
+      await harness.runUntilDone(harness.cluster.setVoters(7));
+      await harness.runFor(500);
+      assert.equal(client.responses.size, 0);
+      if (!hasQuorum) harness.sim.hub.partition([1], [2, 3, 4, 5]);
+      requests.push(client.send(1, later()));
+      await harness.runUntil(() => client.responses.size === 2, 'the responses');
+      const responses = requests.map((request) => client.responses.get(request));
+      assert.deepEqual(
+        responses.map((response) => (response?.kind === 'error' ? response.error.code : 'acknowledged')),
+        answers,
+      );
+    });
+  }
+}
+
 test('a reply that waits for the confirmation of leadership keeps the index of its configuration', async () => {
   await using sim = await Simulation.start({ seed: 543 });
   const client = new FrameClient(sim);
