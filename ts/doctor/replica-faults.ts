@@ -16,8 +16,6 @@ const WITHOUT_DATA: readonly Cause[] = ['noData', ...NEEDS_QUORUM, ...TEMPORARY]
 const RECOVERY_ADVICE =
   'restore a backup, or stop the nodes and run `eraft recover --dry-run` on their data directories.';
 
-const membersOf = ({ nodes, learners }: GroupHealth): number[] => [...nodes, ...learners];
-
 function nodesWith(causes: readonly Cause[], shard: number, nodes: readonly NodeStatus[]): number[] {
   const isAffected = ({ replicaFaults = [] }: NodeStatus) =>
     replicaFaults.some((fault) => fault.shard === shard && causes.includes(fault.cause));
@@ -78,13 +76,13 @@ export function blockedMoveFinding(shards: readonly GroupHealth[], nodes: readon
     ({ id, replicaFaults = [] }) => isTarget(id) && replicaFaults.some(({ cause }) => cause === 'retained'),
   );
   if (blocked.length === 0) return undefined;
-  const running = idsOf(nodes.filter(isParticipating));
-  const stopped = shards.filter((shard) => {
-    const withoutData = nodesWith(WITHOUT_DATA, shard.id, nodes);
-    return membersOf(shard).every((member) => !running.includes(member) || withoutData.includes(member));
+  // Learners do not count, because the status does not show whether a learner has created its replica.
+  const stopped = shards.filter(({ id, nodes: voters, missing }) => {
+    const withoutData = nodesWith(WITHOUT_DATA, id, nodes);
+    return voters.every((voter) => missing.includes(voter) || withoutData.includes(voter));
   });
   if (stopped.length === 0) return undefined;
-  const down = [...new Set(stopped.flatMap(membersOf))].filter((member) => !running.includes(member));
+  const down = [...new Set(stopped.flatMap(({ missing }) => missing))];
   const stoppedShards = formatIdList('shard', idsOf(stopped));
   return {
     code: 'shards-moving',
@@ -97,7 +95,7 @@ export function blockedMoveFinding(shards: readonly GroupHealth[], nodes: readon
 
 /** Returns the finding for a group of which no running member has intact data. */
 export function noIntactReplicaFinding(group: GroupHealth, nodes: readonly NodeStatus[]): Finding | undefined {
-  const members = membersOf(group);
+  const members = [...group.nodes, ...group.learners];
   const running = idsOf(nodes.filter((node) => members.includes(node.id) && isParticipating(node)));
   const withoutData = nodesWith(WITHOUT_DATA, group.id, nodes);
   if (running.length === 0 || !running.every((id) => withoutData.includes(id))) return undefined;

@@ -188,8 +188,8 @@ test('the doctor explains why a successor receives no shard while another shard 
     assertMentions(finding.summary, `node ${successor}`, `shard ${SHARD + 1}`);
     assert.equal(finding.remedy.includes('node 3'), nodes === status.nodes, 'only a node that is down can be started');
   }
-  // A learner with data can confirm a copy.
+  // A learner may not have created its replica.
   const shards = status.shards?.map((shard) => (shard.id === SHARD + 1 ? { ...shard, learners: [4] } : shard)) ?? [];
-  assert.equal(findingFor({ shards })?.severity, 'note');
+  assert.equal(findingFor({ shards })?.severity, 'warning');
   await harness.runUntilDone(cluster.move(SHARD, [1, 2, 4], FORCE));
 });
