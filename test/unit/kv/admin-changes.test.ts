@@ -199,6 +199,18 @@ for (const [name, [earlier, later]] of Object.entries(WAITING_CHANGES)) {
   }
 }
 
+test('a stored move has an unknown outcome if the meta group has no quorum at its deadline', async () => {
+  await using harness = await openWithStoppedNode();
+  const { sim, cluster } = harness;
+  const moving = assert.rejects(cluster.move(2, [1, 2, 4], { force: true, timeoutMs: 5_000 }), {
+    code: 'ERAFT_TIMEOUT',
+    outcome: 'unknown',
+  });
+  await harness.runFor(500);
+  await harness.crash(...sim.ids.filter((id) => id !== 4));
+  await harness.runUntilDone(moving);
+});
+
 test('a reply that waits for the confirmation of leadership keeps the index of its configuration', async () => {
   await using sim = await Simulation.start({ seed: 543 });
   const client = new FrameClient(sim);

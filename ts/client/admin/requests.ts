@@ -1,6 +1,6 @@
 // Sends administrative requests, and reports the outcome of a change whose caller has stopped waiting.
 import { sleep } from '../../base/clock.js';
-import { EraftError } from '../../base/errors.js';
+import { EraftError, type ErrorCode } from '../../base/errors.js';
 import { META_GROUP } from '../../proto/frame.js';
 import type { ClientDeps } from '../deps.js';
 import type { CallOptions } from '../key-value.js';
@@ -78,6 +78,8 @@ export class AdminRequests {
   }
 }
 
+const DEADLINE_CODES: readonly ErrorCode[] = ['ERAFT_READ_TIMEOUT', 'ERAFT_UNAVAILABLE', 'ERAFT_OVERLOADED'];
+
 /**
  * Awaits an administrative change. The cluster continues a change after its caller stops waiting, so errors that
  * interrupt the wait are rethrown with the outcome `unknown`: the change may or may not be applied.
@@ -91,8 +93,9 @@ export async function awaitAdminChange<T>(request: Promise<T>, options: CallOpti
   } catch (error) {
     if (!EraftError.is(error) || !wasSent) throw error;
     const { code, message, cause } = error;
-    // ERAFT_READ_TIMEOUT would tell the caller that nothing has changed. ERAFT_TIMEOUT has the outcome `unknown`.
-    if (code === 'ERAFT_READ_TIMEOUT') throw new EraftError('ERAFT_TIMEOUT', message, { cause });
+    // These end a request only at its deadline. They would tell the caller that nothing has changed, but an earlier
+    // attempt may have stored the change. ERAFT_TIMEOUT has the outcome `unknown`.
+    if (DEADLINE_CODES.includes(code)) throw new EraftError('ERAFT_TIMEOUT', message, { cause });
     // The change itself may have revoked the caller's access token and thereby closed the connection.
     if (code === 'ERAFT_UNAUTHENTICATED') throw new EraftError(code, message, { cause, outcome: 'unknown' });
     if (code !== 'ERAFT_ABORTED' && code !== 'ERAFT_CLOSED') throw error;

@@ -224,7 +224,7 @@ test('a rejected leadership transfer appends nothing to the log', async (t) => {
   const transfers = t.mock.method(sim.node(sim.leader()).multiRaft?.metaReplica ?? assert.fail(), 'transferLeadership');
   // Requests a leadership transfer to the crashed node.
   await assert.rejects(harness.runUntilDone(harness.cluster.lead(crashedNode, { timeoutMs: 1_000 })), {
-    code: 'ERAFT_UNAVAILABLE',
+    code: 'ERAFT_TIMEOUT',
   });
   assert.ok(transfers.mock.callCount() > 0 && transfers.mock.calls.every(({ result }) => result === false));
   assert.equal(lastIndex(), before);
