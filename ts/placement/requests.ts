@@ -212,8 +212,8 @@ export class PlacementRequests {
     if (request.type === 'move') return await this.#pinShard(shard, request.nodes);
     if (request.type === 'lead') return await this.#setPreferredLeader(shard, request.node);
     await this.#deps.overrides.clearShard(shard.group);
-    // Learners show that a move is in progress. Abort it, because its target node may be dead.
-    if (shard.learners.length > 0) this.#deps.moves.cancel(shard.group);
+    // An active move counts as a pin, even before the shard has learners, and its target node may be dead.
+    this.#deps.moves.cancel(shard.group);
     return true;
   }
 

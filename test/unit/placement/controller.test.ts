@@ -7,6 +7,7 @@ import { PlacementController } from '../../../ts/placement/controller.js';
 import { ShardMapCache } from '../../../ts/placement/shard-map-cache.js';
 import type { ControlMessage, ShardDescriptor } from '../../../ts/proto/control-messages.js';
 import { initialConf } from '../../../ts/proto/group-conf.js';
+import type { PlacementRequest } from '../../../ts/proto/placement.js';
 import { MemorySystemKeys } from './memory-system-keys.js';
 
 const MINUTE_MS = 60_000;
@@ -66,11 +67,32 @@ function setUpController(targetNodes: Readonly<Record<number, number>>) {
     }
     return [...new Set(commands.filter(({ type }) => type === 'place').map(({ group }) => group))].sort();
   };
-  return { runFor };
+  /** Returns the list to which the code of the request's error, or 'acknowledged', is added. */
+  const submit = (request: PlacementRequest): string[] => {
+    const answers: string[] = [];
+    controller.submit(
+      request,
+      () => true,
+      (outcome) => answers.push('shards' in outcome ? 'acknowledged' : outcome.code),
+    );
+    return answers;
+  };
+  return { runFor, submit, commands: () => commands };
 }
 
 test('at most two shards move at a time, and a stuck move stops blocking others after ten minutes', async () => {
   const { runFor } = setUpController({ 2: 2, 3: 2, 4: 3 });
   assert.deepEqual(await runFor(9 * MINUTE_MS), [2, 3]);
   assert.deepEqual(await runFor(2 * MINUTE_MS), [2, 3, 4]);
+});
+
+test('a release ends a move that has not added a learner yet', async () => {
+  const { runFor, submit, commands } = setUpController({ 2: 1 });
+  const move = submit({ type: 'move', shard: 2, nodes: [2], force: true });
+  assert.deepEqual(await runFor(3_000), [2]);
+  const release = submit({ type: 'release', shard: 2, force: true });
+  await runFor(3_000);
+  assert.deepEqual([move, release], [['ERAFT_BAD_REQUEST'], ['acknowledged']]);
+  await runFor(3_000);
+  assert.deepEqual(commands(), []);
 });
