@@ -320,12 +320,20 @@ export class PlacementRequests {
     const capacityError = checkShardLimit(shard, shardMap.shards, shardsPerNodeMax);
     if (capacityError !== undefined)
       throw new EraftError('ERAFT_BAD_REQUEST', `cannot split the shard: ${capacityError}`);
+    if (pending.childGroupId === undefined && this.#mayExceedLimitAfterSentSplits(shard)) return false;
     pending.childGroupId = await this.#childGroupId(shard, pending.childGroupId);
     sendCommand({ type: 'split', group: shard.group, id: pending.childGroupId, key, ...splitOrigin(shard.group) });
     // Most splits need not be stored: they take milliseconds, and a waiting caller retries with the next controller.
     const mayOutlastCaller = shard.leader === undefined || !pending.isCallerWaiting();
     if (autoSplit === undefined && mayOutlastCaller) await this.#storeSplit(pending.childGroupId, key);
     return false;
+  }
+
+  /** A command cannot be withdrawn, so a split must not be sent while the others could still lead to its refusal. */
+  #mayExceedLimitAfterSentSplits(shard: ShardDescriptor): boolean {
+    const { shardMap, shardsPerNodeMax } = this.#deps;
+    const sentCount = [...this.#queue].filter(({ childGroupId }) => childGroupId !== undefined).length;
+    return checkShardLimit(shard, shardMap.shards, shardsPerNodeMax - sentCount) !== undefined;
   }
 
   /**

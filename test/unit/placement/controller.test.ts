@@ -16,7 +16,7 @@ const MINUTE_MS = 60_000;
  * Creates a controller for shards that are all on node 1. `targetNodes` maps each shard's group id to the node that an
  * operator has pinned it to, so that the controller must move it there.
  */
-function setUpController(targetNodes: Readonly<Record<number, number>>) {
+function setUpController(targetNodes: Readonly<Record<number, number>>, shardsPerNodeMax = 100) {
   // Node 1's view of the shards.
   const shardMap = new ShardMapCache(1);
   const groups = Object.keys(targetNodes).map(Number);
@@ -40,7 +40,7 @@ function setUpController(targetNodes: Readonly<Record<number, number>>) {
     shardMap,
     // The cluster's metadata: one replica per shard, and the pins. The meta group (group 1) would store it.
     systemKeys: new MemorySystemKeys({ 'setting/replicas': '1', ...Object.fromEntries(pins) }),
-    shardsPerNodeMax: 100,
+    shardsPerNodeMax,
     metaGroupConf: () => initialConf([1, 2, 3]),
     isSharded: () => true,
     firstSplitKey: () => undefined,
@@ -96,3 +96,16 @@ test('a release ends a move that has not added a learner yet', async () => {
   await runFor(3_000);
   assert.deepEqual(commands(), []);
 });
+
+for (const [room, sent] of [
+  [1, ['0a']],
+  [2, ['0a', '1a']],
+] as const) {
+  test(`of two splits, only those are sent for which the limit on shards has room: ${room}`, async () => {
+    const { runFor, submit, commands } = setUpController({ 2: 1, 3: 1 }, 2 + room);
+    for (const key of ['0a', '1a']) submit({ type: 'split', key: Buffer.from(key).toString('base64'), force: true });
+    await runFor(3_000);
+    const keys = commands().flatMap((command) => (command.type === 'split' ? [command.key] : []));
+    assert.deepEqual([...new Set(keys)], sent);
+  });
+}
