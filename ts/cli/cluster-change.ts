@@ -3,6 +3,7 @@ import { EraftError, reworded } from '../base/errors.js';
 import type { ShardLayout } from '../client/admin/cluster.js';
 import type { Client } from '../client/client.js';
 import { type ClientFlags, withClient } from './commands/client-options.js';
+import { ADVICE } from './error-advice.js';
 import { type Io, write } from './io.js';
 import { withStatusLine } from './progress.js';
 
@@ -34,12 +35,24 @@ export function runClusterChange<R>(
         return await change(client);
       } catch (error) {
         if (!EraftError.is(error) || error.code !== 'ERAFT_TIMEOUT') throw error;
-        if (retryWhileMoving && describeMoves(await client.cluster.shards()).length > 0) continue;
+        // The change does not wait for a move if its last attempt was refused, for example for lack of a quorum.
+        const { cause } = error;
+        if (EraftError.is(cause) && (cause.code === 'ERAFT_UNAVAILABLE' || cause.code === 'ERAFT_OVERLOADED'))
+          throw reworded(error, { advice: ADVICE[cause.code] });
+        if (retryWhileMoving && (await isAnyShardMoving(client))) continue;
         throw reworded(error, { advice: TIMEOUT_ADVICE });
       }
     }
   };
   return withClient(flags, io, (client) => withProgress(client, io, runWithRetries(client)), timeoutMs);
+}
+
+/** An error of this request must not replace that of the change, whose outcome is unknown. */
+function isAnyShardMoving(client: Client): Promise<boolean> {
+  return client.cluster.shards().then(
+    (layout) => describeMoves(layout).length > 0,
+    () => false,
+  );
 }
 
 /** On a terminal, shows the moving shards on a live line. Otherwise prints one notice that it is still waiting. */
