@@ -28,8 +28,8 @@ interface PendingRequest {
   readonly request: PlacementRequest;
   readonly isCallerWaiting: () => boolean;
   readonly done: RequestCallback;
-  /** For a split, the group id that was allocated for the new shard. */
-  childGroupId?: number;
+  /** For a split whose command has been sent, its key and the group id of the new shard. */
+  sentSplit?: { readonly key: string; readonly childGroupId: number };
   /** True once the request has passed the check for a loss of fault tolerance, which runs before its first effect. */
   isChecked: boolean;
 }
@@ -317,23 +317,30 @@ export class PlacementRequests {
     }
     const shard = shardMap.shardOf(key);
     if (shard === undefined || shard.start === key) return shard?.leader !== undefined;
-    const capacityError = checkShardLimit(shard, shardMap.shards, shardsPerNodeMax);
+    // A command cannot be withdrawn, so the shards that earlier ones will add count towards the limit.
+    const capacityError = checkShardLimit(
+      shard,
+      [...shardMap.shards, ...this.#parentsOfSentSplits(key)],
+      shardsPerNodeMax,
+    );
     if (capacityError !== undefined)
       throw new EraftError('ERAFT_BAD_REQUEST', `cannot split the shard: ${capacityError}`);
-    if (pending.childGroupId === undefined && this.#mayExceedLimitAfterSentSplits(shard)) return false;
-    pending.childGroupId = await this.#childGroupId(shard, pending.childGroupId);
-    sendCommand({ type: 'split', group: shard.group, id: pending.childGroupId, key, ...splitOrigin(shard.group) });
+    const childGroupId = await this.#childGroupId(shard, pending.sentSplit?.childGroupId);
+    pending.sentSplit = { childGroupId, key };
+    sendCommand({ type: 'split', group: shard.group, id: childGroupId, key, ...splitOrigin(shard.group) });
     // Most splits need not be stored: they take milliseconds, and a waiting caller retries with the next controller.
     const mayOutlastCaller = shard.leader === undefined || !pending.isCallerWaiting();
-    if (autoSplit === undefined && mayOutlastCaller) await this.#storeSplit(pending.childGroupId, key);
+    if (autoSplit === undefined && mayOutlastCaller) await this.#storeSplit(childGroupId, key);
     return false;
   }
 
-  /** A command cannot be withdrawn, so a split must not be sent while the others could still lead to its refusal. */
-  #mayExceedLimitAfterSentSplits(shard: ShardDescriptor): boolean {
-    const { shardMap, shardsPerNodeMax } = this.#deps;
-    const sentCount = [...this.#queue].filter(({ childGroupId }) => childGroupId !== undefined).length;
-    return checkShardLimit(shard, shardMap.shards, shardsPerNodeMax - sentCount) !== undefined;
+  /** Returns the parent of each split that was sent and has not happened yet, except of a split at `ownKey`. */
+  #parentsOfSentSplits(ownKey: string): ShardDescriptor[] {
+    const keys = new Set([...this.#queue].flatMap(({ sentSplit }) => sentSplit?.key ?? []));
+    return [...keys].flatMap((key) => {
+      const parent = this.#deps.shardMap.shardOf(key);
+      return parent === undefined || parent.start === key || key === ownKey ? [] : parent;
+    });
   }
 
   /**

@@ -97,14 +97,16 @@ test('a release ends a move that has not added a learner yet', async () => {
   assert.deepEqual(commands(), []);
 });
 
-for (const [room, sent] of [
-  [1, ['0a']],
-  [2, ['0a', '1a']],
+for (const [room, sent, refusals] of [
+  [1, ['0a'], [[], ['ERAFT_BAD_REQUEST'], []]],
+  [2, ['0a', '1a'], [[], [], []]],
 ] as const) {
   test(`of two splits, only those are sent for which the limit on shards has room: ${room}`, async () => {
     const { runFor, submit, commands } = setUpController({ 2: 1, 3: 1 }, 2 + room);
-    for (const key of ['0a', '1a']) submit({ type: 'split', key: Buffer.from(key).toString('base64'), force: true });
+    // The third request repeats the first.
+    const answers = ['0a', '1a', '0a'].map((key) => submit({ type: 'split', key: btoa(key), force: true }));
     await runFor(3_000);
+    assert.deepEqual(answers, refusals);
     const keys = commands().flatMap((command) => (command.type === 'split' ? [command.key] : []));
     assert.deepEqual([...new Set(keys)], sent);
   });
