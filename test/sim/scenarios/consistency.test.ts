@@ -539,6 +539,24 @@ test('background checks cover quiescent shards, and are due on time although the
   assert.deepEqual(statusOn1().mismatches, [{ shard: 3, diverged: [3], isDisputed: false }]);
 });
 
+test('a shard that cannot commit its verdict does not stop the background checks of other shards', async () => {
+  await using harness = await open(7113, { nodes: 4, splits: '5', options: { limits: { checkIntervalMs: 16_000 } } });
+  const { sim, cluster } = harness;
+  await harness.runUntilDone(cluster.move(2, [1, 4], { force: true }));
+  await harness.runUntilDone(cluster.move(3, [1, 2, 3], { force: true }));
+  for (const shard of [2, 3]) await harness.runUntilDone(cluster.lead(1, { shard }));
+  // Node 4 still answers heartbeats, so node 1 keeps leading shard 2. The verdict waits behind the move.
+  sim.node(4).isDiskStalled = true;
+  cluster.move(2, [1, 2, 4], { force: true, timeoutMs: 1_000 }).catch(() => undefined);
+  await harness.runFor(20_000);
+  alter(harness, 3, '7');
+  const mismatches = () => sim.kvNode(1).metrics().consistency.mismatches;
+  await harness.runUntil(() => mismatches().length > 0, 'the check of shard 3', 60_000);
+  assert.deepEqual(mismatches(), [{ shard: 3, diverged: [3], isDisputed: false }]);
+  assert.equal(replicaOf(harness, 1, 2).role, 'leader');
+  sim.node(4).isDiskStalled = false;
+});
+
 test('a background digest works for at most 2% of the time', async () => {
   await using harness = await open(7112, { nodes: 1, options: { limits: { checkIntervalMs: 8_000 } } });
   const { sim } = harness;

@@ -80,7 +80,7 @@ interface Operation {
   outcome?: ShardCheck | EraftError | undefined;
 }
 
-/** Runs at most one operation per group, and at most one background check per node. */
+/** Runs at most one operation per group, and starts a background check only while no other one compares replicas. */
 export class ConsistencyChecker {
   readonly #options: ConsistencyCheckerOptions;
   readonly #procedureOptions: ProcedureOptions;
@@ -255,7 +255,10 @@ export class ConsistencyChecker {
     const { checkIntervalMs, scheduler, unixMs } = this.#options;
     this.#nextStartAt = now + this.#limitDelay(START_INTERVAL_MS);
     if (checkIntervalMs === 0) return;
-    if ([...this.#operations.values()].some(({ purpose }) => purpose.type === 'backgroundCheck')) return;
+    // A check whose members have all responded does not count, because its group may be unable to commit the verdict.
+    const isComparing = ({ purpose, procedure }: Operation) =>
+      purpose.type === 'backgroundCheck' && procedure.hasRunningTasks;
+    if ([...this.#operations.values()].some(isComparing)) return;
     const nowUnixMs = unixMs();
     const [next] = [...scheduler.all]
       .filter(

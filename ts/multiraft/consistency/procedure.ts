@@ -57,6 +57,10 @@ export class Procedure {
     this.#isUrgent = isUrgent;
   }
 
+  get hasRunningTasks(): boolean {
+    return this.#tasks.some(isRunning);
+  }
+
   onReport(node: number, { term, id, status }: ReplicaTaskReport): void {
     const task = this.#tasks.find(({ member }) => nodeOf(member) === node);
     if (task === undefined || !isRunning(task) || id !== this.#taskId || term !== this.#replica.term) return;
