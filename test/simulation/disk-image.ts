@@ -132,6 +132,8 @@ export class DiskImage {
   #pending: WalSubmission[] = [];
   /** The entries that the snapshot being installed covers. Null if no installation is in progress. */
   #pendingSnapshot: EntryHeader[] | null = null;
+  /** The same for an installation that a crash has interrupted, if the store has been damaged at every start since. */
+  #interruptedSnapshot: EntryHeader[] | null = null;
   /**
    * True if a split created the replica and none of its writes is durable yet. A crash may then leave no trace of it.
    */
@@ -146,6 +148,7 @@ export class DiskImage {
     copy.durableHardState = this.durableHardState;
     copy.#pending = [...this.#pending];
     copy.#pendingSnapshot = this.#pendingSnapshot;
+    copy.#interruptedSnapshot = this.#interruptedSnapshot;
     copy.#isUnsyncedSplitChild = this.#isUnsyncedSplitChild;
     return copy;
   }
@@ -218,9 +221,11 @@ export class DiskImage {
    * Checks the state that recovery found, and resets the image to it. That state must be the durable state plus a
    * prefix of the pending submissions.
    *
+   * @param isStoreDamaged - Recovery may then be unable to finish an installation, and leave it to a later start. That
+   *   can happen on a copy of the disk, which has no injected damage.
    * @returns A description of the mismatch, or '' if there is none.
    */
-  checkAndReset(recovered: RecoveredLog): string {
+  checkAndReset(recovered: RecoveredLog, isStoreDamaged = false): string {
     const error = this.checkDurableState(
       recovered.term,
       recovered.vote,
@@ -230,6 +235,7 @@ export class DiskImage {
     this.durableHardState = { term: recovered.term, vote: recovered.vote, commit: recovered.commit };
     this.durable = this.#findLogEndingAt(recovered.lastIndex, termOf(recovered, recovered.lastIndex)) ?? this.durable;
     this.#pending.length = 0;
+    this.#interruptedSnapshot = isStoreDamaged ? (this.#pendingSnapshot ?? this.#interruptedSnapshot) : null;
     this.#pendingSnapshot = null;
     this.log = [...this.durable];
     this.hardState = this.durableHardState;
@@ -266,7 +272,9 @@ export class DiskImage {
     const endsAtTarget = (): boolean => log.length === lastIndex && (log.at(-1)?.term ?? 0) === lastTerm;
     if (endsAtTarget()) return log;
     if (this.#isUnsyncedSplitChild && lastIndex === 0) return [];
-    const snapshotLog = this.#pendingSnapshot;
+    // A log that has since received the last entry of the interrupted snapshot must be kept.
+    const snapshotLog =
+      this.#pendingSnapshot ?? (this.hasDurable(lastIndex, lastTerm) ? null : this.#interruptedSnapshot);
     if (snapshotLog?.length === lastIndex && snapshotLog.at(-1)?.term === lastTerm) return [...snapshotLog];
     for (const { headers } of this.#pending) {
       for (const header of headers) {

@@ -20,7 +20,8 @@ export class RecoveredAsWritten implements Invariant {
     const empty = { term: 0, vote: 0, commit: 0, lastIndex: 0, compactedIndex: 0, compactedTerm: 0 };
     // `image`, the simulator's model of the disk, checks the recovered state and then adopts it. '' means that it
     // matches.
-    const error = replica.image.checkAndReset(recovered ?? { ...empty, termRuns: new Float64Array(0) });
+    const log = recovered ?? { ...empty, termRuns: new Float64Array(0) };
+    const error = replica.image.checkAndReset(log, replica.node.storeCondition.hasDamagedFile);
     if (error !== '') this.#context.fail('RecoveredAsWritten', `after a restart of replica ${replica.id}: ${error}`);
   }
 }

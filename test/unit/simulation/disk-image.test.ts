@@ -81,3 +81,19 @@ test('only the entries after the compacted prefix are compared', () => {
   const recovered = { ...recoveredState([], hardState(2, 3)), lastIndex: 3, compactedIndex: 2, compactedTerm: 2 };
   assert.equal(image.checkAndReset({ ...recovered, termRuns: new Float64Array([3, 2]) }), '');
 });
+
+for (const [name, isStoreDamaged, appended, isAccepted] of [
+  ['the store was damaged', true, [], true],
+  ['the store was intact', false, [], false],
+  ['that would lose an entry that was appended since', true, [header(3, 1), header(4, 1)], false],
+] as const) {
+  test(`a later start ${isAccepted ? 'may' : 'must not'} finish an interrupted installation if ${name}`, () => {
+    const image = createImage();
+    const vote = hardState(1, 2);
+    image.beginInstall([header(1, 1), header(2, 1), header(3, 1)]);
+    assert.equal(image.checkAndReset(recoveredState([1, 1], vote), isStoreDamaged), '');
+    image.submit({ walSequence: 3, hardState: null, headers: appended, batches: [] });
+    image.markDurable(3, 3);
+    assert.equal(image.checkAndReset(recoveredState([1, 1, 1], vote)) === '', isAccepted);
+  });
+}
