@@ -19,8 +19,8 @@ const WAITING_NOTICE =
 const TIMEOUT_ADVICE = 'run eraft status to check the progress, or repeat the command: completed steps are kept';
 
 /**
- * Connects and runs `change`. Unless the user set a timeout, it retries after each timeout for as long as shards are
- * still moving.
+ * Connects and runs `change`. Unless the user set a timeout, it retries after a timeout for as long as shards are still
+ * moving and the cluster does not refuse the request.
  */
 export function runClusterChange<R>(
   flags: ClientFlags,
