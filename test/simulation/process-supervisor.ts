@@ -39,6 +39,7 @@ export class ProcessSupervisor {
   /** The nodes that must not start: one in a long outage, or those that stay down after the faults are healed. */
   keptDown: readonly SimulatedNode[] = [];
   readonly #deps: ProcessSupervisorDeps;
+  #isClosed = false;
 
   constructor(deps: ProcessSupervisorDeps) {
     this.#deps = deps;
@@ -68,7 +69,13 @@ export class ProcessSupervisor {
     });
   }
 
+  /** Ignores the restarts that are still scheduled, because the disks are about to be freed. */
+  close(): void {
+    this.#isClosed = true;
+  }
+
   #mayStart(node: SimulatedNode): boolean {
+    if (this.#isClosed) return false;
     // `kvNode` is the real node in a running process, and `startup` is set while a process is starting.
     const isUp = node.kvNode !== null || node.startup !== null;
     return !isUp && !this.keptDown.includes(node) && this.#deps.cluster.nodes.includes(node);

@@ -649,6 +649,7 @@ export class Simulation implements SimulationContext {
     if (!hasFailed) await this.#stepper.runFor(100).catch(this.#onUnexpectedError);
     await this.#membershipChanger.joiningNodes.cancelAll();
     await runRealTurn();
+    this.#supervisor.close();
     await this.cluster[Symbol.asyncDispose]();
     // Each step of a client's `close` waits for a timer, which it sets only after the previous step.
     let isClosed = false;
