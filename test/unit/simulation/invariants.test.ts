@@ -74,6 +74,7 @@ class FakeReplica {
     kvNode: {},
     storage: null,
     failure: null,
+    storeCondition: { hasDamagedFile: false },
     tracker: { all: [this], meta: this, find: () => this },
   };
 
