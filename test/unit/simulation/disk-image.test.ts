@@ -97,3 +97,12 @@ for (const [name, isStoreDamaged, appended, isAccepted] of [
     assert.equal(image.checkAndReset(recoveredState([1, 1, 1], vote)) === '', isAccepted);
   });
 }
+
+test('a start on a copy of the disk may finish an installation that several starts on a damaged store have left', () => {
+  const image = createImage();
+  const vote = hardState(1, 2);
+  image.beginInstall([header(1, 1), header(2, 1), header(3, 1)]);
+  assert.equal(image.checkAndReset(recoveredState([1, 1], vote), true), '');
+  assert.equal(image.checkAndReset(recoveredState([1, 1], vote), true), '');
+  assert.equal(image.copy().checkAndReset(recoveredState([1, 1, 1], vote)), '');
+});
