@@ -5,6 +5,7 @@
 //! The leader has applied 20 entries, and a follower starts with 6 other applied entries.
 
 use eraft_core::engine::{Cause, ErrorCode};
+use eraft_core::store::InjectedDamage;
 
 use crate::support::data_dirs::DataDir;
 use crate::support::engines::{assert_error, error_code};
@@ -202,6 +203,43 @@ fn a_failed_write_aborts_a_transfer_but_a_failed_flush_fails_the_engine() {
     // hash. The snapshot's index is higher than `own_last_index`.
     let has_old_state = follower.applied_index() <= own_last_index;
     assert!(has_new_state || has_old_state);
+}
+
+/// The engine must keep running, so that the node can rebuild its store.
+#[test]
+fn damage_at_any_step_of_an_install_leaves_the_engine_running_with_one_whole_state() {
+    let leader = leader();
+    let snapshot = leader.export_snapshot();
+    let mut installed_by_step = Vec::new();
+    for step_count in 0..8 {
+        let follower = outdated_follower();
+        let old_state = (follower.state_hash(), follower.last_log_index());
+        follower.receive_whole_snapshot(&snapshot);
+        let install = follower.start_install(&snapshot);
+        follower.run_steps(step_count);
+        follower
+            .dir
+            .inject_store_damage(Some(InjectedDamage::Compaction));
+
+        let outcome = follower.await_response(install);
+        if let Err(error) = &outcome {
+            assert_eq!(error.code, ErrorCode::DataDamaged);
+        }
+        assert!(!follower.has_failed(), "after {step_count} steps");
+
+        follower.dir.inject_store_damage(None);
+        let follower = follower.restart();
+        follower.apply_whole_log();
+        let expected = match outcome {
+            Ok(_) => (leader.state_hash(), snapshot.header.index),
+            Err(_) => old_state,
+        };
+        let state = (follower.state_hash(), follower.last_log_index());
+        assert_eq!(state, expected, "after {step_count} steps");
+        installed_by_step.push(outcome.is_ok());
+    }
+    installed_by_step.dedup();
+    assert_eq!(installed_by_step, [false, true]);
 }
 
 #[test]

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use eraft_core::engine::{self, Engine, EngineError, Options};
+use eraft_core::store::InjectedDamage;
 use eraft_core::sys::{Fault, MemoryFileSystem};
 use eraft_core::wal::{Base, Wal, WalOptions};
 use tempfile::TempDir;
@@ -215,6 +216,13 @@ impl DataDir {
         engine::memory_store(self.disk_name())
             .unwrap()
             .fail_next_flushes(0);
+    }
+
+    /// `None` undoes the damage.
+    pub fn inject_store_damage(&self, damage: Option<InjectedDamage>) {
+        engine::memory_store(self.disk_name())
+            .unwrap()
+            .inject_damage(damage);
     }
 
     /// Leaves RocksDB no space for a flush. The WAL and archives are not affected.
