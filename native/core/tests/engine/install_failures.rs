@@ -207,7 +207,7 @@ fn a_failed_write_aborts_a_transfer_but_a_failed_flush_fails_the_engine() {
 
 /// The engine must keep running, so that the node can rebuild its store.
 #[test]
-fn damage_at_any_step_of_an_install_leaves_the_engine_running_with_one_whole_state() {
+fn damage_during_an_install_leaves_the_engine_running_with_one_whole_state() {
     let leader = leader();
     let snapshot = leader.export_snapshot();
     let mut installed_by_step = Vec::new();
