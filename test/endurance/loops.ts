@@ -20,7 +20,20 @@ export class Loops {
 
   /** Several loops may have the same name. */
   start(name: string, operation: () => Promise<void>, meanPauseMs = PAUSE_MS): void {
-    this.#running.push(this.#repeat(name, operation, meanPauseMs));
+    this.#running.push(this.#repeat(name, operation, () => this.#prng.exponential(meanPauseMs)));
+  }
+
+  /**
+   * Starts a loop that runs one operation per `meanIntervalMs`, provided that they take less than that on average. If
+   * it falls behind, it omits its pauses until it has caught up.
+   */
+  startAtFixedRate(name: string, operation: () => Promise<void>, meanIntervalMs: number): void {
+    let dueAt = performance.now();
+    const nextPauseMs = (): number => {
+      dueAt += this.#prng.exponential(meanIntervalMs);
+      return Math.max(0, dueAt - performance.now());
+    };
+    this.#running.push(this.#repeat(name, operation, nextPauseMs));
   }
 
   /** Records a failure if `work` rejects. Unlike a loop, `work` runs only once, and `stop` does not wait for it. */
@@ -40,13 +53,13 @@ export class Loops {
     await Promise.all(this.#running);
   }
 
-  async #repeat(name: string, operation: () => Promise<void>, meanPauseMs: number): Promise<void> {
+  async #repeat(name: string, operation: () => Promise<void>, nextPauseMs: () => number): Promise<void> {
     while (!this.#isStopping) {
       const startedAt = performance.now();
       await operation().catch((error) => this.#report.fail(`workload ${name}`, error));
       this.#report.count(`operations of ${name}`);
       this.#slowestMs.set(name, Math.max(this.#slowestMs.get(name) ?? 0, performance.now() - startedAt));
-      await delay(this.#prng.exponential(meanPauseMs));
+      await delay(nextPauseMs());
     }
   }
 }

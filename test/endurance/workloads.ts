@@ -18,7 +18,11 @@ export const TRANSFERS_KEY = 'a/transfers';
 const POLL_MS = 40;
 const TTL_MS = 1_000;
 const BULK_KEY_COUNT = 20_000;
+// Most of the disk space holds the bulk writes that the change logs retain. Their rate is fixed, so that the space does
+// not follow the machine's speed: 4 loops that each write 16 keys per 500 ms make 128 puts per second.
+const BULK_LOOP_COUNT = 4;
 const BULK_CONCURRENCY = 16;
+const BULK_INTERVAL_MS = 500;
 const LOCK_KEY = 'c/lock';
 
 export class Workloads {
@@ -54,7 +58,10 @@ export class Workloads {
       this.#loops.start('lock', () => this.#checkLock(kv));
     }
     startOnAnyClient('expire', (kv) => this.#checkExpiry(kv));
-    startOnAnyClient('bulk', (kv) => this.#writeBulk(kv));
+    for (let n = 0; n < BULK_LOOP_COUNT; n++) {
+      const kv = this.#prng.pick(handles);
+      this.#loops.startAtFixedRate('bulk', () => this.#writeBulk(kv), BULK_INTERVAL_MS);
+    }
   }
 
   /** Resolves when each counter has advanced and its watcher has received the change. */
