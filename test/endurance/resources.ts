@@ -1,17 +1,17 @@
 // Samples the memory, file descriptors and disk space that an endurance run uses, and decides whether they grow.
-import { readdirSync } from 'node:fs';
+import { join } from 'node:path';
 import { LIMITS, MiB } from '../../ts/base/limits.js';
 import { collectGarbage } from '../support/garbage.js';
 import { BACKUP_DIR } from './backups.js';
 import type { EnduranceCluster, Machine } from './cluster.js';
 import { detectDrift, median, POINTS_MIN } from './drift.js';
 import type { Report } from './report.js';
-import { diskBytesOf, privateBytesOf } from './usage.js';
+import { descriptorCountsOf, diskBytesOf, privateBytesOf } from './usage.js';
 
 /** The change logs grow for their whole retention period, and RocksDB frees their oldest rows some time later. */
 export const WARM_UP_MS = 3 * LIMITS.changeLogRetentionMs;
-/** The tolerated growth in open file descriptors. Their number varies with the open SST files and connections. */
-const FD_GROWTH_MAX = 32;
+/** The tolerated growth in file descriptors. Connections and small store files make their number vary by about 20. */
+const FD_GROWTH_MAX = 24;
 const SERIES = [
   ['nodeMemoryWithGarbage', 'memory'],
   ['nodeMemory', 'memory'],
@@ -65,9 +65,11 @@ export class Resources {
       data: machines.reduce((sum, machine) => sum + diskBytesOf(this.#cluster.dataDir(machine)), 0),
       backups: diskBytesOf(this.#report.path(BACKUP_DIR)),
     };
-    const fdCount = readdirSync(`/proc/${pid}/fd`).length;
+    const storeDir = join(this.#cluster.dataDir(sampled), 'store');
+    const { total, withoutRecentFiles: fdCount } = descriptorCountsOf(pid, storeDir);
     const formatted = Object.entries(sizes).map(([name, bytes]) => `${name} ${formatBytes(bytes)}`);
-    this.#report.log(`  resources: ${formatted.join(', ')}, file descriptors ${fdCount}`);
+    const descriptors = `file descriptors ${total} (${fdCount} without recent store files)`;
+    this.#report.log(`  resources: ${formatted.join(', ')}, ${descriptors}`);
     if (performance.now() - this.#startedAt > WARM_UP_MS) this.#samples.push({ ...sizes, fdCount });
   }
 
@@ -89,6 +91,7 @@ export class Resources {
     // The first and the last samples must be different ones, also in a short run.
     const count = Math.min(POINTS_MIN, Math.floor(fdCounts.length / 2));
     const [first, last] = [median(fdCounts.slice(0, count)), median(fdCounts.slice(-count))];
-    this.#report.judgeGrowth('file descriptors', last > first + FD_GROWTH_MAX, `from ${first} to ${last}`);
+    const hasGrown = last > first + FD_GROWTH_MAX;
+    this.#report.judgeGrowth('file descriptors without recent store files', hasGrown, `from ${first} to ${last}`);
   }
 }

@@ -1,11 +1,18 @@
-// Reads how much memory a process uses, and how much disk space a directory uses.
+// Reads how much memory and how many file descriptors a process uses, and how much disk space a directory uses.
 import assert from 'node:assert/strict';
-import { lstatSync, readdirSync, readFileSync } from 'node:fs';
+import { type BigIntStats, lstatSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import { KiB } from '../../ts/base/limits.js';
+import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
 
 /** The unit of st_blocks, regardless of the file system's block size. */
 const BLOCK_BYTES = 512;
+/** The check of disk usage notices if large files accumulate, but it would miss small ones. */
+const EXPECTED_FILE_BYTES_MIN = MiB;
+/**
+ * The change logs hold up to two retention periods of writes, so the test's files are normally deleted by this age. A
+ * leaked iterator keeps them longer.
+ */
+const EXPECTED_FILE_AGE_MS_MAX = 2 * LIMITS.changeLogRetentionMs;
 
 /**
  * Returns the resident memory of a process, without mapped files such as program code. The kernel can evict those at
@@ -15,6 +22,35 @@ export function privateBytesOf(pid: number): number {
   const match = /^RssAnon:\s+(\d+) kB$/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'));
   assert.ok(match, `process ${pid} has exited`);
   return Number(match[1]) * KiB;
+}
+
+export interface DescriptorCounts {
+  readonly total: number;
+  /**
+   * The total, less one for each open SST or blob file of the store that has the expected size and age. The number of
+   * those files doubles and halves with the change logs, which would hide a leak or be mistaken for one.
+   */
+  readonly withoutRecentFiles: number;
+}
+
+/** Counts the open file descriptors of the process that has the RocksDB database in `storeDir` open. */
+export function descriptorCountsOf(pid: number, storeDir: string): DescriptorCounts {
+  const identityOf = ({ dev, ino }: BigIntStats): string => `${dev}:${ino}`;
+  // The store is read first. In the other order, the files that are deleted in between would count as leaked.
+  const expectedFiles = statEntries(storeDir, /\.(sst|blob)$/).filter(
+    ({ size, mtimeMs }) => size >= EXPECTED_FILE_BYTES_MIN && mtimeMs > Date.now() - EXPECTED_FILE_AGE_MS_MAX,
+  );
+  const descriptors = statEntries(`/proc/${pid}/fd`, /^\d+$/);
+  const openFiles = new Set(descriptors.map(identityOf));
+  const total = descriptors.length;
+  return { total, withoutRecentFiles: total - expectedFiles.filter((file) => openFiles.has(identityOf(file))).length };
+}
+
+/** Follows symbolic links, and omits entries that are removed during the scan. */
+function statEntries(dir: string, namePattern: RegExp): BigIntStats[] {
+  return readdirSync(dir)
+    .filter((name) => namePattern.test(name))
+    .flatMap((name) => statSync(join(dir, name), { bigint: true, throwIfNoEntry: false }) ?? []);
 }
 
 /** Returns the bytes allocated to all files under `dir`. It tolerates files that are deleted during the scan. */
