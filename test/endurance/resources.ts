@@ -10,7 +10,7 @@ import { descriptorCountsOf, diskBytesOf, privateBytesOf } from './usage.js';
 
 /** The change logs grow for their whole retention period, and RocksDB frees their oldest rows some time later. */
 export const WARM_UP_MS = 3 * LIMITS.changeLogRetentionMs;
-/** The tolerated growth in file descriptors. Connections and small store files make their number vary by about 20. */
+/** The tolerated growth in file descriptors without recent store files. After the warm-up, samples vary by about 20. */
 const FD_GROWTH_MAX = 24;
 const SERIES = [
   ['nodeMemoryWithGarbage', 'memory'],

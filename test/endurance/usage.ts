@@ -6,13 +6,13 @@ import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
 
 /** The unit of st_blocks, regardless of the file system's block size. */
 const BLOCK_BYTES = 512;
-/** The check of disk usage notices if large files accumulate, but it would miss small ones. */
-const EXPECTED_FILE_BYTES_MIN = MiB;
+/** Smaller files are always counted, because the check of disk usage would not notice if they accumulated. */
+const RECENT_FILE_BYTES_MIN = MiB;
 /**
- * The change logs hold up to two retention periods of writes, so the test's files are normally deleted by this age. A
- * leaked iterator keeps them longer.
+ * The change logs hold up to two retention periods of writes, so under this workload nearly all large SST and blob
+ * files are deleted by this age. Older ones are counted, because a leaked iterator may be pinning them.
  */
-const EXPECTED_FILE_AGE_MS_MAX = 2 * LIMITS.changeLogRetentionMs;
+const RECENT_FILE_AGE_MS_MAX = 2 * LIMITS.changeLogRetentionMs;
 
 /**
  * Returns the resident memory of a process, without mapped files such as program code. The kernel can evict those at
@@ -27,8 +27,8 @@ export function privateBytesOf(pid: number): number {
 export interface DescriptorCounts {
   readonly total: number;
   /**
-   * The total, less one for each open SST or blob file of the store that has the expected size and age. The number of
-   * those files doubles and halves with the change logs, which would hide a leak or be mistaken for one.
+   * The total, minus one for each open SST or blob file that is both large and recent. The number of those files varies
+   * by a factor of two with the size of the change logs, which could hide a leak or be mistaken for one.
    */
   readonly withoutRecentFiles: number;
 }
@@ -36,14 +36,14 @@ export interface DescriptorCounts {
 /** Counts the open file descriptors of the process that has the RocksDB database in `storeDir` open. */
 export function descriptorCountsOf(pid: number, storeDir: string): DescriptorCounts {
   const identityOf = ({ dev, ino }: BigIntStats): string => `${dev}:${ino}`;
-  // The store is read first. In the other order, the files that are deleted in between would count as leaked.
-  const expectedFiles = statEntries(storeDir, /\.(sst|blob)$/).filter(
-    ({ size, mtimeMs }) => size >= EXPECTED_FILE_BYTES_MIN && mtimeMs > Date.now() - EXPECTED_FILE_AGE_MS_MAX,
+  // List the store first. Otherwise, a file that is closed and deleted between the two listings would count as leaked.
+  const recentFiles = statEntries(storeDir, /\.(sst|blob)$/).filter(
+    ({ size, mtimeMs }) => size >= RECENT_FILE_BYTES_MIN && mtimeMs > Date.now() - RECENT_FILE_AGE_MS_MAX,
   );
   const descriptors = statEntries(`/proc/${pid}/fd`, /^\d+$/);
   const openFiles = new Set(descriptors.map(identityOf));
   const total = descriptors.length;
-  return { total, withoutRecentFiles: total - expectedFiles.filter((file) => openFiles.has(identityOf(file))).length };
+  return { total, withoutRecentFiles: total - recentFiles.filter((file) => openFiles.has(identityOf(file))).length };
 }
 
 /** Follows symbolic links, and omits entries that are removed during the scan. */

@@ -32,7 +32,7 @@ const DESCRIPTOR_CASES = [
   { subject: 'a small blob file', path: 'store/1.blob', bytes: MiB - 1, expected: 1 },
   { subject: 'another file of the store', path: 'store/000004.log', expected: 1 },
   { subject: 'an SST file outside the store', path: '1.sst', expected: 1 },
-  { subject: 'a device', path: 'store/1.sst', openedPath: '/dev/null', expected: 1 },
+  { subject: 'an open device beside a closed SST file', path: 'store/1.sst', openedPath: '/dev/null', expected: 1 },
 ];
 
 for (const { subject, path, expected, ...options } of DESCRIPTOR_CASES) {
